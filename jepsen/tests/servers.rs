@@ -7,16 +7,13 @@ use oarlock_faults::net::{self, PrivateNamespaces, enter_private};
 use oarlock_jepsen::cluster::{
     LOGGED_AT_FINAL_STOP, LOGGED_AT_PANIC, LOGGED_AT_REBUILD, LOGGED_AT_REFUSED_START,
 };
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, binary};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE, binary};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
-
-/// Time for a member to start or to end.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A cluster of one member. It is started from the test's own thread, because only this thread is in the test's
 /// namespaces.
@@ -34,7 +31,7 @@ impl Server {
             clock.iter().for_each(|clock| clock.give(&mut command));
             command
         });
-        runtime.block_on(cluster.wait_ready(TIMEOUT));
+        runtime.block_on(cluster.wait_ready());
         Self { cluster, runtime }
     }
 
@@ -51,13 +48,13 @@ impl Server {
         self.member().kill();
         meanwhile();
         self.member().start();
-        self.runtime.block_on(self.cluster.wait_ready(TIMEOUT));
+        self.runtime.block_on(self.cluster.wait_ready());
     }
 
     /// Stops the member as an operator does, and returns its log.
     fn stop(mut self) -> String {
         let process = self.member().pid().expect("it runs");
-        let has_stopped = self.runtime.block_on(self.cluster.members[0].stop(TIMEOUT));
+        let has_stopped = self.runtime.block_on(self.cluster.members[0].stop());
         assert!(has_stopped, "{}", self.member().last_words());
         Clock::forget(process);
         self.member().log()
@@ -122,7 +119,7 @@ fn a_server_keeps_what_it_acknowledged() {
             let begun = Instant::now();
             let count_min = acknowledged.len() + 3;
             while begun.elapsed() < Duration::from_millis(1500) || acknowledged.len() < count_min {
-                assert!(begun.elapsed() < TIMEOUT, "the member takes no writes in round {round}");
+                assert!(begun.elapsed() < PATIENCE, "the member takes no writes in round {round}");
                 if let Ok(Some(key)) = done.recv_timeout(Duration::from_millis(10)) {
                     acknowledged.push(key);
                 }

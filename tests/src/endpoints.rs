@@ -1,12 +1,10 @@
 //! Connects clients to the members of a cluster.
 
 use oarlock_client::{Client, Tls, secure::Secure};
+use oarlock_test_cluster::PATIENCE;
 use std::time::Duration;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
-
-/// Timeout for connecting to a member.
-const PATIENCE: Duration = Duration::from_millis(500);
 
 /// URLs of the members, with TLS settings.
 #[derive(Clone, Debug)]

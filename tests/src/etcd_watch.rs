@@ -6,15 +6,12 @@ use oarlock_proto::etcd::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use oarlock_proto::etcd::mvccpb::Event;
-use oarlock_test_cluster::MemberProcess;
+use oarlock_test_cluster::{MemberProcess, PATIENCE, stays_pending};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Endpoint;
 use tonic::{Request, Status, Streaming};
-
-/// Time within which an expected response must arrive.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// An open stream, which can carry several watches.
 pub struct EtcdWatch {
@@ -119,7 +116,7 @@ impl EtcdWatch {
 
     /// Returns whether no response arrives for this time.
     pub async fn is_silent(&mut self, duration: Duration) -> bool {
-        tokio::time::timeout(duration, self.responses.message()).await.is_err()
+        stays_pending(duration, self.responses.message()).await
     }
 
     /// Requests a watch and returns the first response.

@@ -3,9 +3,6 @@
 use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock};
 use std::fs::File;
 use std::process::Command;
-use std::time::Duration;
-
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts a prepared cluster of at least three members from the kept backup of the release with this level, and
 /// holds the level.
@@ -28,10 +25,10 @@ pub async fn start_held_at_level(level: u32, mut cluster: Cluster) -> Cluster {
 
     // The level cannot rise while a member is missing, so the first one starts after the hold.
     cluster.members[1..].iter_mut().for_each(MemberProcess::start);
-    cluster.wait_ready(TIMEOUT).await;
-    oarlock.text(&["--timeout=60s", "upgrade", "hold"]);
+    cluster.wait_ready().await;
+    oarlock.retry(&["upgrade", "hold"]).await;
     cluster.members[0].start();
-    cluster.wait_ready(TIMEOUT).await;
+    cluster.wait_ready().await;
 
     assert_eq!(oarlock.json(&["upgrade"])["level"], level);
     cluster

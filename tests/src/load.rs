@@ -7,7 +7,7 @@ use futures::StreamExt;
 use oarlock_client::{Client, Tls, WatchItem, prefix};
 use oarlock_proto::etcd::etcdserverpb::PutRequest;
 use oarlock_proto::etcd::etcdserverpb::kv_client::KvClient;
-use oarlock_test_cluster::Cluster;
+use oarlock_test_cluster::{Cluster, PATIENCE};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,8 +16,6 @@ use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-/// Time within which each operation must succeed, even during elections and restarts on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Session timeout. It is longer than any interruption that tests cause.
 const SESSION: Duration = Duration::from_secs(120);
 /// Pause of a client between two operations, so that the members have time for other work.

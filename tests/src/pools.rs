@@ -6,6 +6,7 @@ use bytes::Bytes;
 use oarlock_client::pool::{Handler, MemberHandle, ShardLoss};
 use oarlock_client::wire::{self, pools_client::PoolsClient, route_change::Change, route_response::Kind};
 use oarlock_client::{Client, Token};
+use oarlock_test_cluster::PATIENCE;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
@@ -191,7 +192,7 @@ impl RouteRecord {
 
     async fn follow(&self, endpoint: &str, pool: &str) {
         let endpoint = Endpoint::from_shared(endpoint.to_owned()).expect("a URL");
-        let Ok(channel) = endpoint.connect_timeout(Duration::from_secs(1)).connect().await else { return };
+        let Ok(channel) = endpoint.connect_timeout(PATIENCE).connect().await else { return };
         let after = self.lock().version;
         let request = wire::RouteRequest { pool: pool.to_owned().into(), after, options: None };
         let Ok(stream) = PoolsClient::new(channel).route(request).await else { return };

@@ -3,7 +3,7 @@
 
 use crate::ClusterEndpoints;
 use oarlock_proto::v1::{self, kv_client::KvClient, op::Op, sessions_client::SessionsClient};
-use oarlock_test_cluster::MemberProcess;
+use oarlock_test_cluster::{MemberProcess, PATIENCE};
 use prost::Message;
 use std::error::Error;
 use std::time::{Duration, Instant};
@@ -25,9 +25,9 @@ impl Writer {
     pub async fn open(endpoints: impl Into<ClusterEndpoints>, first: usize, timeout_ms: u64) -> Self {
         let mut writer =
             Self { endpoints: endpoints.into(), at: first, channel: None, session: 0, sequence: 0 };
-        let deadline = Instant::now() + Duration::from_secs(30);
+        let deadline = Instant::now() + PATIENCE;
         while writer.session == 0 {
-            assert!(Instant::now() < deadline, "no session could be opened within 30 s");
+            assert!(Instant::now() < deadline, "no session could be opened in time");
             let request = v1::OpenSessionRequest { timeout_ms, ..Default::default() };
             let attempt = async {
                 let channel = writer.connect().await?;
@@ -42,11 +42,12 @@ impl Writer {
     }
 
     /// Adds one to `key` exactly once, however often the request must be sent. Returns the new value, and how often the
-    /// request was sent. Returns `None` if there is no response within `patience`.
-    pub async fn add_one(&mut self, key: &str, patience: Duration) -> Option<(i64, u32)> {
+    /// request was sent. Returns `None` if there is no response within `timeout`.
+    pub async fn add_one(&mut self, key: &str, timeout: Duration) -> Option<(i64, u32)> {
         self.sequence += 1;
         let request = self.request(key);
-        let deadline = Instant::now() + patience;
+        // Not a timeout: the caller chooses the limit.
+        let deadline = Instant::now() + timeout;
         let mut sent = 0;
         while Instant::now() < deadline {
             match self.attempt(request.clone()).await {

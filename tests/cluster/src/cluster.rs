@@ -1,20 +1,9 @@
 //! A cluster of members that is started, watched and changed as a whole.
 
-use crate::wait::Polling;
-use crate::{MemberOptions, MemberProcess, call, free_ports, member::scheme};
+use crate::{MemberOptions, MemberProcess, Polling, call, free_ports, member::scheme};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use oarlock_proto::v1::{self, cluster_client::ClusterClient, maintenance_client::MaintenanceClient};
 use std::path::Path;
-use std::time::{Duration, Instant};
-
-/// Time within which new members must serve requests.
-const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time within which an election or a transfer of leadership must end.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time for which a call is repeated while there is no leader.
-const CALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// Interval between two checks of the members' state.
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// Raises the limit of open files as far as allowed. `cargo test` runs one test per core in a single process, and the
 /// usual limit of 1,024 applies to all their connections together.
@@ -31,22 +20,24 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts `count` new members with these additional flags, and waits until all serve requests.
+    /// Starts `count` new members with these additional flags. Waits until all serve requests at the release level of their
+    /// program. The first leader stays, unless the flags have [`DEFAULT_ELECTIONS`](crate::DEFAULT_ELECTIONS).
     pub async fn start(count: usize, flags: &[&str]) -> Self {
         let cluster = Self::spawn(count, flags);
-        cluster.wait_ready(START_TIMEOUT).await;
+        cluster.wait_ready().await;
+        cluster.wait_risen().await;
         cluster
     }
 
-    /// Starts `count` new members with the given program instead of this workspace's, and waits until all serve
-    /// requests.
+    /// Like [`start`](Self::start), but with the given program instead of this workspace's.
     pub async fn start_with(program: &Path, count: usize, flags: &[&str]) -> Self {
         let mut cluster = Self::prepare(count, flags);
         for member in &mut cluster.members {
             member.options.program = Some(program.to_owned());
             member.start();
         }
-        cluster.wait_ready(START_TIMEOUT).await;
+        cluster.wait_ready().await;
+        cluster.wait_risen().await;
         cluster
     }
 
@@ -100,38 +91,34 @@ impl Cluster {
     /// Waits until every running member serves requests.
     ///
     /// # Panics
-    /// If a member does not serve requests in time. The message has the path of its log.
-    pub async fn wait_ready(&self, timeout: Duration) {
-        let deadline = Instant::now() + timeout;
+    /// If a member exits, or does not serve requests in time. The message has the end of its log.
+    pub async fn wait_ready(&self) {
+        let mut polling = Polling::start();
         for member in self.members.iter().filter(|member| member.is_running()) {
             while !member.is_ready().await {
-                let log = member.log_path().display();
-                assert!(Instant::now() < deadline, "{} is not ready; see {log}", member.name());
-                tokio::time::sleep(PAUSE).await;
+                assert!(!member.has_exited(), "{} has exited: {}", member.name(), member.last_words());
+                let message = || format!("{} is not ready: {}", member.name(), member.last_words());
+                tokio::time::sleep(polling.next_pause(message)).await;
             }
         }
     }
 
     /// Waits until the cluster has adopted the release level of its programs.
-    pub async fn wait_risen(&self, timeout: Duration) {
-        let deadline = Instant::now() + timeout;
+    pub async fn wait_risen(&self) {
+        let mut polling = Polling::start();
         for member in &self.members {
             let has_risen = |upgrade: v1::Upgrade| upgrade.level == upgrade.program_level;
             while !member.status().await.and_then(|status| status.upgrade).is_some_and(has_risen) {
-                assert!(
-                    Instant::now() < deadline,
-                    "the release level does not rise: {}",
-                    member.last_words()
-                );
-                tokio::time::sleep(PAUSE).await;
+                let message = || format!("the release level does not rise: {}", member.last_words());
+                tokio::time::sleep(polling.next_pause(message)).await;
             }
         }
     }
 
     /// Returns the position of the leader as soon as there is one.
     pub async fn leader(&self) -> usize {
-        let deadline = Instant::now() + LEADER_TIMEOUT;
-        while Instant::now() < deadline {
+        let mut polling = Polling::start();
+        loop {
             for (position, member) in self.members.iter().enumerate() {
                 if let Some(status) = member.status().await
                     && status.role() == v1::status_response::Role::Leader
@@ -139,9 +126,9 @@ impl Cluster {
                     return position;
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            let message = || format!("no member leads; see {}", self.directory().display());
+            tokio::time::sleep(polling.next_pause(message)).await;
         }
-        panic!("no leader within {LEADER_TIMEOUT:?}; see {}", self.directory().display());
     }
 
     /// Returns the position of a running member that does not lead.
@@ -154,8 +141,8 @@ impl Cluster {
 
     /// Waits until all running members have applied the same index with the same digest of their states, and returns
     /// the digest.
-    pub async fn wait_equal_digests(&self, timeout: Duration) -> String {
-        let deadline = Instant::now() + timeout;
+    pub async fn wait_equal_digests(&self) -> String {
+        let mut polling = Polling::start();
         loop {
             let mut seen = Vec::new();
             for member in self.members.iter().filter(|member| member.is_running()) {
@@ -166,30 +153,28 @@ impl Cluster {
             {
                 return first.1.clone();
             }
-            let directory = self.directory().display();
-            assert!(Instant::now() < deadline, "digests differ: {seen:?}; see {directory}");
-            tokio::time::sleep(PAUSE * 2).await;
+            let message = || format!("digests differ: {seen:?}; see {}", self.directory().display());
+            tokio::time::sleep(polling.next_pause(message)).await;
         }
     }
 
     /// Transfers the leadership to the member at `position`, and waits until that member leads.
     pub async fn lead(&self, position: usize) {
         let name = self.members[position].name();
-        let deadline = Instant::now() + LEADER_TIMEOUT;
+        let mut polling = Polling::start();
         loop {
             let leader = self.leader().await;
             if leader == position {
                 return;
             }
-            let directory = self.directory().display();
-            assert!(Instant::now() < deadline, "{name} does not lead within {LEADER_TIMEOUT:?}; {directory}");
             let members = self.list_members(leader).await;
             let target = members.iter().find(|member| member.name == name).expect("it is a member").id;
             if let Ok(channel) = self.members[leader].channel().await {
                 // A member that lags behind is refused, so the transfer is tried again.
                 let _ = ClusterClient::new(channel).move_leader(v1::MoveLeaderRequest { target }).await;
             }
-            tokio::time::sleep(PAUSE * 2).await;
+            let message = || format!("{name} does not lead; see {}", self.directory().display());
+            tokio::time::sleep(polling.next_pause(message)).await;
         }
     }
 
@@ -211,7 +196,7 @@ impl Cluster {
             v1::AddMemberRequest { name: name.to_owned(), stay_learner: true, ..Default::default() };
         let position = self.add_member(request).await;
         self.members[position].start();
-        self.wait_ready(START_TIMEOUT).await;
+        self.wait_ready().await;
         position
     }
 
@@ -223,10 +208,10 @@ impl Cluster {
         let name = request.name.as_str();
 
         // A change of the leader leaves the outcome unknown, and a repetition may be refused. So the list decides.
-        let mut polling = Polling::new(START_TIMEOUT);
+        let mut polling = Polling::start();
         let members = loop {
             let leader = self.leader().await;
-            let added = call(CALL_TIMEOUT, || async {
+            let added = call(|| async {
                 let channel = self.members[leader].channel().await?;
                 ClusterClient::new(channel).add_member(request.clone()).await
             });
@@ -254,7 +239,7 @@ impl Cluster {
             initial_cluster: initial.join(","),
             initial_state: "existing".into(),
             initial_token: "e2e".into(),
-            flags: Vec::new(),
+            flags: self.members[0].options.election_flags(),
             program: None,
         }));
         self.members.len() - 1
@@ -262,7 +247,7 @@ impl Cluster {
 
     /// Returns the members according to the one at `position`.
     pub async fn list_members(&self, position: usize) -> Vec<v1::Member> {
-        call(CALL_TIMEOUT, || async {
+        call(|| async {
             let channel = self.members[position].channel().await?;
             ClusterClient::new(channel).list_members(v1::ListMembersRequest::default()).await
         })
@@ -274,7 +259,7 @@ impl Cluster {
 
     /// Compacts the history up to the current revision.
     pub async fn compact(&self, position: usize) {
-        call(CALL_TIMEOUT, || async {
+        call(|| async {
             let channel = self.members[position].channel().await?;
             MaintenanceClient::new(channel).compact(v1::CompactRequest::default()).await
         })

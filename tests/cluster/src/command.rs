@@ -1,14 +1,10 @@
 //! Runs the command line as a user does.
 
-use crate::wait::Polling;
-use crate::{binary, wait_for_value};
+use crate::{Polling, binary, wait_for_value};
 use serde_json::Value;
 use std::io::Write;
 use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
 
-/// Time for which [`Oarlock::retry`] repeats a command.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Exit code of a command that has done nothing, and may be repeated.
 const NOT_DONE: i32 = 6;
 
@@ -71,7 +67,7 @@ impl Oarlock {
 
     /// Runs a command that must succeed. A member that was just started may not listen yet, so this waits for that.
     fn succeed(&self, arguments: &[&str]) -> CommandOutput {
-        let mut polling = Polling::new(RETRY_TIMEOUT);
+        let mut polling = Polling::start();
         loop {
             let output = self.run(arguments);
             if output.code != NOT_DONE || !output.err.contains("Is the server running there?") {
@@ -85,8 +81,7 @@ impl Oarlock {
     /// Repeats a command until it succeeds, and returns its output without the end of the last line.
     #[track_caller]
     pub fn retry(&self, arguments: &[&str]) -> impl Future<Output = String> {
-        let success =
-            wait_for_value(RETRY_TIMEOUT, async move || self.run(arguments), |output| output.code == 0);
+        let success = wait_for_value(async move || self.run(arguments), |output| output.code == 0);
         async { success.await.out.trim_end().to_owned() }
     }
 
@@ -109,7 +104,7 @@ impl Oarlock {
     /// Runs `quota set`, and waits until the usage is counted. Before that, a quota refuses nothing.
     pub fn enforce_quota(&self, arguments: &[&str]) {
         self.succeed(&[&["quota", "set"], arguments].concat());
-        let mut polling = Polling::new(RETRY_TIMEOUT);
+        let mut polling = Polling::start();
         while self.json_lines(&["quota", "ls"]).iter().any(|quota| quota["state"] == "counting") {
             std::thread::sleep(polling.next_pause(|| format!("{arguments:?} is still counting")));
         }

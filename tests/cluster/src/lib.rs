@@ -17,13 +17,15 @@ mod runtime;
 mod second_site;
 mod signal;
 mod sites;
-mod wait;
 
 pub use certificates::Certificates;
 pub use cluster::Cluster;
 pub use command::{CommandOutput, Oarlock};
 pub use log::{complete_lines, wait_for_line};
-pub use member::{MemberOptions, MemberProcess};
+pub use member::{DEFAULT_ELECTIONS, MemberOptions, MemberProcess};
+pub use oarlock_wait::{
+    NEVER, PATIENCE, Polling, eventually, eventually_blocking, finished, stays_pending, wait_for_value,
+};
 pub use ports::free_ports;
 pub use process::ServerProcess;
 pub use programs::{binary, previous, programs, root};
@@ -33,4 +35,3 @@ pub use runtime::runtime_of_test;
 pub use second_site::wait_for_sites;
 pub use signal::send_signal;
 pub use sites::TwoSites;
-pub use wait::{eventually, eventually_blocking, wait_for_value};

@@ -4,12 +4,8 @@
 //! that caused it, and never appears if the member is killed first. A test must wait for each line that it expects, and
 //! must not count the lines of a process that it has killed.
 
-use crate::wait::Polling;
+use crate::Polling;
 use std::path::Path;
-use std::time::Duration;
-
-/// Time for which a test waits for a line.
-const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the text of a file, without a last line that is only partly written. A missing file counts as empty.
 pub fn complete_lines(path: &Path) -> String {
@@ -35,7 +31,7 @@ pub(crate) fn lines_after(path: &Path, offset: usize) -> String {
 /// Like [`wait_for_line`], but skips the first `offset` bytes.
 #[track_caller]
 pub(crate) fn wait_after(path: &Path, offset: usize, parts: Vec<&str>) -> impl Future<Output = String> {
-    let mut polling = Polling::new(TIMEOUT);
+    let mut polling = Polling::start();
     async move {
         loop {
             let text = lines_after(path, offset);

@@ -1,23 +1,23 @@
 //! A member: its `oarlockd` process, and requests to it.
 
-use crate::{ServerProcess, binary, runtime_of_test};
+use crate::{PATIENCE, ServerProcess, binary, runtime_of_test};
 use nix::sys::signal::Signal;
 use oarlock_client::{Tls, secure::Secure};
 use oarlock_proto::v1::{self, identity_client::IdentityClient, maintenance_client::MaintenanceClient};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-/// Timeout for connecting, and for a response about the member's status.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout of calls over a connection from [`MemberProcess::channel`].
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout of an HTTP request.
-const HTTP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Flag for the election timeout that users get, with which a leader is replaced when it answers 50 ms late. Pass it if the
+/// test is about a silent leader, a member that counts as unreachable, or the expiry of etcd's leases, whose shortest time to
+/// live is one and a half election timeouts. The test must then expect a new leader at any moment.
+pub const DEFAULT_ELECTIONS: &str = "--election-timeout=1000";
+/// Election timeout of all other tests, in milliseconds. A stall of a busy machine then changes no leader, but a leader that is
+/// killed or stopped is still replaced at once.
+const STEADY_ELECTION_TIMEOUT: &str = "10000";
 /// Number of log lines that the message of a failure contains.
 const LINES_SHOWN: usize = 5;
 
@@ -42,6 +42,13 @@ pub struct MemberOptions {
     pub flags: Vec<String>,
     /// Program to run, for example [`previous`](crate::previous); this workspace's `oarlockd` if `None`.
     pub program: Option<PathBuf>,
+}
+
+impl MemberOptions {
+    /// Returns [`DEFAULT_ELECTIONS`] if the flags have it, for a member that joins this one.
+    pub(crate) fn election_flags(&self) -> Vec<String> {
+        self.flags.iter().filter(|flag| *flag == DEFAULT_ELECTIONS).cloned().collect()
+    }
 }
 
 /// Returns the URL scheme of a server with these flags: `https` if the flag `certificate` is among them.
@@ -142,11 +149,12 @@ impl MemberProcess {
             ("--initial-cluster-state", &options.initial_state),
             ("--initial-cluster-token", &options.initial_token),
             ("--runtime", &self.runtime),
+            ("--election-timeout", STEADY_ELECTION_TIMEOUT),
             // Small log files, so that a start writes little, and old files are recycled often.
             ("--log-segment-bytes", "4194304"),
         ]
         .into_iter()
-        .filter(|(flag, _)| !options.flags.iter().any(|other| other == flag))
+        .filter(|(flag, _)| !options.flags.iter().any(|other| other.split('=').next() == Some(flag)))
         .flat_map(|(flag, value)| [flag.to_owned(), value.to_owned()])
         .collect();
         arguments.extend(options.flags.iter().cloned());
@@ -163,20 +171,25 @@ impl MemberProcess {
         self.pid().is_some()
     }
 
+    /// Returns whether the process has exited by itself.
+    pub fn has_exited(&self) -> bool {
+        self.process.has_exited()
+    }
+
     /// Sends SIGKILL and waits for the end.
     pub fn kill(&mut self) {
         self.process.kill();
     }
 
-    /// Sends SIGTERM and waits for the end. Returns whether the member exited without an error within `timeout`.
-    pub async fn stop(&mut self, timeout: Duration) -> bool {
-        self.process.stop(timeout).await.is_some_and(|status| status.success())
+    /// Sends SIGTERM and waits for the end. Returns whether the member exited without an error.
+    pub async fn stop(&mut self) -> bool {
+        self.process.stop(PATIENCE).await.is_some_and(|status| status.success())
     }
 
     /// Stops the member as an operator does, and starts it again on the same data with `program`, or with this
     /// workspace's `oarlockd` if `None`. The caller must wait until the member serves requests.
-    pub async fn replace(&mut self, program: Option<PathBuf>, timeout: Duration) {
-        assert!(self.stop(timeout).await, "{} ends when it is told to; {}", self.name(), self.last_words());
+    pub async fn replace(&mut self, program: Option<PathBuf>) {
+        assert!(self.stop().await, "{} ends when it is told to; {}", self.name(), self.last_words());
         self.options.program = program;
         self.start();
     }
@@ -196,9 +209,9 @@ impl MemberProcess {
         self.process.signal(Signal::SIGHUP);
     }
 
-    /// Waits until the process exits by itself. Returns its exit code, or -1 if a signal ended it.
-    pub async fn wait_exit(&mut self, timeout: Duration) -> Option<i32> {
-        self.process.wait(timeout).await.map(|status| status.code().unwrap_or(-1))
+    /// Waits until the process exits by itself. Returns its exit code, -1 if a signal ended it, or `None` if it hangs.
+    pub async fn wait_exit(&mut self) -> Option<i32> {
+        self.process.wait(PATIENCE).await.map(|status| status.code().unwrap_or(-1))
     }
 
     /// Opens a new connection, with the member's own certificate if it speaks TLS.
@@ -216,23 +229,25 @@ impl MemberProcess {
     pub async fn channel_with(&self, tls: Option<&Tls>) -> Result<Channel, Status> {
         let endpoint = Endpoint::from_shared(self.client_url())
             .expect("our own URL is well-formed")
-            .connect_timeout(CONNECT_TIMEOUT)
-            .timeout(CALL_TIMEOUT);
+            .connect_timeout(PATIENCE)
+            .timeout(PATIENCE);
         let channel = match tls {
-            Some(tls) => endpoint.connect_with_connector(Secure::new(tls, None, CONNECT_TIMEOUT)).await,
+            Some(tls) => endpoint.connect_with_connector(Secure::new(tls, None, PATIENCE)).await,
             None => endpoint.connect().await,
         };
         channel.map_err(|error| Status::unavailable(error.to_string()))
     }
 
-    /// Returns the status that the member reports, or `None` without an answer.
+    /// Returns the status that the member reports, or `None` if it does not answer, or is paused.
     pub async fn status(&self) -> Option<v1::StatusResponse> {
-        self.pid()?;
+        if !self.is_running() || self.process.is_paused() {
+            return None;
+        }
         let status = async {
             let channel = self.channel().await?;
             MaintenanceClient::new(channel).status(v1::StatusRequest {}).await
         };
-        let response = tokio::time::timeout(CONNECT_TIMEOUT, status).await;
+        let response = tokio::time::timeout(PATIENCE, status).await;
         response.ok()?.ok().map(tonic::Response::into_inner)
     }
 
@@ -260,6 +275,9 @@ impl MemberProcess {
 
     /// Sends an HTTP request with any method, further header lines, and a body, as [`http_get`](Self::http_get) does.
     pub async fn http(&self, method: &str, path: &str, headers: &[String], body: &str) -> Option<String> {
+        if self.process.is_paused() {
+            return None;
+        }
         let headers: String = headers.iter().map(|line| format!("{line}\r\n")).collect();
         let exchanged = async {
             let address = ("127.0.0.1", self.options.client_port);
@@ -272,7 +290,7 @@ impl MemberProcess {
                 None => exchange(socket, &request).await,
             }
         };
-        tokio::time::timeout(HTTP_TIMEOUT, exchanged).await.ok()?.ok()
+        tokio::time::timeout(PATIENCE, exchanged).await.ok()?.ok()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Process of a server, and its log.
 
+use crate::signal::process_state;
 use crate::{log, send_signal};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -61,6 +62,16 @@ impl ServerProcess {
         if let Some(id) = self.id() {
             send_signal(id, Signal::SIGSTOP);
         }
+    }
+
+    /// Returns whether a signal has paused the process.
+    pub fn is_paused(&self) -> bool {
+        self.id().and_then(process_state) == Some('T')
+    }
+
+    /// Returns whether the process was started, and has exited without being killed or stopped through this handle.
+    pub fn has_exited(&self) -> bool {
+        self.id().is_some_and(|id| matches!(process_state(id), None | Some('Z')))
     }
 
     /// Sends SIGKILL and waits for the end. Returns the process id, if there was a process.

@@ -200,7 +200,7 @@ mod tests {
         proxy.delay(HOUR, Duration::ZERO);
         client.write_u8(b'c').await.expect("sent");
         drop(client);
-        assert!(tokio::time::timeout(Duration::from_millis(100), server.read_u8()).await.is_err());
+        assert!(crate::stays_pending(Duration::from_millis(100), server.read_u8()).await);
 
         proxy.delay(Duration::ZERO, Duration::ZERO);
         assert_eq!(server.read_u8().await.ok(), Some(b'c'));

@@ -1,12 +1,8 @@
 //! Adds a second site of one member to a cluster, for tests of what clients see of sites.
 
-use crate::{Cluster, MemberOptions, MemberProcess, free_ports, member::scheme};
+use crate::{Cluster, MemberOptions, MemberProcess, PATIENCE, Polling, free_ports, member::scheme};
 use oarlock_client::Client;
 use oarlock_proto::v1;
-use std::time::{Duration, Instant};
-
-/// Time within which the status must become as expected, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 impl Cluster {
     /// Adds the site `b` with the member `b1`, which gets the flags of the first member. Returns its position when it
@@ -14,11 +10,10 @@ impl Cluster {
     pub async fn add_second_site(&mut self, client: &Client) -> usize {
         let (ports, first) = (free_ports(2), self.members[0].options.clone());
         let peer_url = format!("{}://127.0.0.1:{}", scheme(&first.flags, "--peer-cert-file"), ports[1]);
-        let deadline = Instant::now() + PATIENCE;
+        let mut polling = Polling::start();
         // Sites are refused until the release level has risen.
         while let Err(error) = client.add_site("b").await {
-            assert!(Instant::now() < deadline, "{error}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            tokio::time::sleep(polling.next_pause(|| error.to_string())).await;
         }
         let added = client.add_member_at("b".into(), "b1".into(), vec![peer_url.clone()], false).await;
         assert_eq!(added.expect("a healthy cluster accepts a member").0.site, "b");
@@ -51,12 +46,11 @@ pub async fn wait_for_sites(
     what: &str,
     is_expected: impl Fn(&v1::SiteStatusResponse) -> bool,
 ) -> v1::SiteStatusResponse {
-    let deadline = Instant::now() + PATIENCE;
+    let mut polling = Polling::start();
     loop {
-        match client.site_status_of(endpoint, Duration::from_secs(5)).await {
+        match client.site_status_of(endpoint, PATIENCE).await {
             Ok(status) if is_expected(&status) => return status,
-            other => assert!(Instant::now() < deadline, "not in time: {what}: {other:?}"),
+            other => tokio::time::sleep(polling.next_pause(|| format!("{what}: {other:?}"))).await,
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

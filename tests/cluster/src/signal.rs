@@ -1,10 +1,9 @@
 //! Signals to the processes of a test.
 
+use crate::PATIENCE;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::time::{Duration, Instant};
-
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends a signal to a child, unless it has exited. After SIGSTOP, waits until the child has stopped.
 ///
@@ -14,19 +13,18 @@ pub fn send_signal(process_id: u32, signal: Signal) {
     let pid = Pid::from_raw(process_id.try_into().expect("process ids fit"));
     let _ = kill(pid, signal);
 
+    // Once the main thread has stopped, the others only finish their system calls.
     let sent = Instant::now();
-    while signal == Signal::SIGSTOP && is_running(pid) {
-        assert!(sent.elapsed() < STOP_TIMEOUT, "process {pid} does not stop");
+    while signal == Signal::SIGSTOP && matches!(process_state(process_id), Some('R' | 'S' | 'D')) {
+        assert!(sent.elapsed() < PATIENCE, "process {pid} does not stop");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
-/// Returns whether the main thread has neither stopped nor ended. Once it has stopped, the others only finish their
-/// system calls.
-fn is_running(pid: Pid) -> bool {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let state = status.lines().find_map(|line| line.strip_prefix("State:\t"));
-    state.is_some_and(|state| state.starts_with(['R', 'S', 'D']))
+/// Returns the letter with which `ps` shows the state of the main thread, or `None` if there is no such process.
+pub(crate) fn process_state(process_id: u32) -> Option<char> {
+    let status = std::fs::read_to_string(format!("/proc/{process_id}/status")).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("State:\t"))?.chars().next()
 }
 
 #[cfg(test)]

@@ -1,13 +1,7 @@
 //! A cluster with two sites, `a` and `b`. Its members are named `n1`, `n2`, … at `a`, and `b1`, `b2`, … at `b`.
 
-use crate::{Cluster, MemberOptions, MemberProcess, Oarlock, free_ports};
+use crate::{Cluster, MemberOptions, MemberProcess, Oarlock, Polling, free_ports};
 use serde_json::Value;
-use std::time::{Duration, Instant};
-
-/// Time within which the sites must reach an expected status.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(60);
-/// Interval between two checks of the status.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// Real members at two sites. At the start, site `a` leads.
 pub struct TwoSites {
@@ -25,13 +19,13 @@ impl TwoSites {
             sites.add_to_b();
         }
         sites.wait_until_whole().await;
-        sites.cluster.wait_ready(STATUS_TIMEOUT).await;
+        sites.cluster.wait_ready().await;
         sites
     }
 
     /// Makes a running cluster the site `a`. Members that are added to `b` get these flags.
     pub async fn with_first_site(cluster: Cluster, flags: &[&str]) -> Self {
-        cluster.wait_risen(STATUS_TIMEOUT).await;
+        cluster.wait_risen().await;
         Oarlock::new(&cluster.endpoints()).text(&["site", "rename", "main", "a"]);
         let flags = flags.iter().map(|&flag| flag.to_owned()).collect();
         Self { members_at_a: cluster.members.len(), cluster, flags }
@@ -43,14 +37,15 @@ impl TwoSites {
         let name = format!("b{}", self.cluster.members.len() - self.members_at_a + 1);
         let scheme = crate::member::scheme(&self.flags, "--peer-cert-file");
         let peer_url = format!("{scheme}://127.0.0.1:{}", ports[1]);
-        let (oarlock, deadline) = (self.oarlock("a"), Instant::now() + STATUS_TIMEOUT);
+        let oarlock = self.oarlock("a");
+        let mut polling = Polling::start();
         // After a change of the leader the outcome is unknown, and a second attempt finds the address taken.
         loop {
             let output = oarlock.run(&["member", "add", &name, "--peer-urls", &peer_url, "--site", "b"]);
             if output.code == 0 || output.err.contains("belongs to a member already") {
                 break;
             }
-            assert!(Instant::now() < deadline, "{name} is not added: {output:?}");
+            std::thread::sleep(polling.next_pause(|| format!("{name} is not added: {output:?}")));
         }
         let mut member = MemberProcess::new(MemberOptions {
             data_dir: self.cluster.directory().join(&name),
@@ -100,14 +95,17 @@ impl TwoSites {
     /// # Panics
     /// If that takes too long.
     pub async fn wait_for_status(&self, site: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
-        let (oarlock, deadline) = (self.oarlock(site), Instant::now() + STATUS_TIMEOUT);
+        let oarlock = self.oarlock(site);
+        let mut polling = Polling::start();
         loop {
             let output = oarlock.run(&["--output", "json", "site", "status"]);
-            match serde_json::from_str(&output.out) {
-                Ok(status) if is_expected(&status) => return status,
-                _ => assert!(Instant::now() < deadline, "unexpected status of the sites: {output:?}"),
+            if let Ok(status) = serde_json::from_str(&output.out)
+                && is_expected(&status)
+            {
+                return status;
             }
-            tokio::time::sleep(PAUSE).await;
+            let message = || format!("unexpected status of the sites: {output:?}");
+            tokio::time::sleep(polling.next_pause(message)).await;
         }
     }
 

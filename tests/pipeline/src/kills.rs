@@ -14,8 +14,6 @@ use tokio::runtime::Handle;
 
 /// Number of members of Oarlock.
 pub(crate) const MEMBERS: usize = 3;
-/// Time within which a member must serve requests again.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of processes of each stage.
 const PROCESSES: usize = 2;
 /// Average number of kills for each kill of a server.
@@ -93,7 +91,7 @@ impl Victims {
                 let member = &mut self.cluster.members[chance.random_range(0..MEMBERS)];
                 member.kill();
                 member.start();
-                Handle::current().block_on(self.cluster.wait_ready(START_TIMEOUT));
+                Handle::current().block_on(self.cluster.wait_ready());
                 return self.count("Oarlock");
             }
         }

@@ -8,7 +8,7 @@ use clap::Args;
 use oarlock_atomic::outbox::Table;
 use oarlock_client::Client;
 use oarlock_client::recipes::queue::Queue;
-use oarlock_test_cluster::Cluster;
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, PATIENCE};
 use oarlock_test_databases::{mariadb, pgbouncer, postgres, rabbitmq};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -17,8 +17,6 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-/// Maximum time between two arriving messages after the last kill, until all have arrived.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Time without a new message after which the run ends. It is longer than the session timeout of dead workers.
 const STILL: Duration = Duration::from_secs(6);
 const LOOK: Duration = Duration::from_millis(500);
@@ -92,7 +90,7 @@ fn start(oarlockd: &Path, has_pool: bool) -> Result<Option<Victims>, AnyError> {
     let Some(postgres) = postgres(&[]) else { return Ok(None) };
     let Some(mariadb) = mariadb(&[]) else { return Ok(None) };
     let Some(rabbitmq) = rabbitmq(&[]) else { return Ok(None) };
-    let cluster = Handle::current().block_on(Cluster::start_with(oarlockd, MEMBERS, &[]));
+    let cluster = Handle::current().block_on(Cluster::start_with(oarlockd, MEMBERS, &[DEFAULT_ELECTIONS]));
     let mut victims = Victims::new(cluster, [postgres, mariadb, rabbitmq]);
     if has_pool {
         let Some(pool) = pgbouncer(&victims.postgres, &POOL_SETTINGS) else { return Ok(None) };

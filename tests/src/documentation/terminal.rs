@@ -1,6 +1,6 @@
 //! A shell in private namespaces, and the commands that it runs.
 
-use oarlock_test_cluster::programs;
+use oarlock_test_cluster::{PATIENCE, programs};
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -13,8 +13,6 @@ use std::time::{Duration, Instant};
 const START_SHELL: &str = include_str!("start-shell.sh");
 const NAMESPACES: [&str; 8] =
     ["--user", "--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
-/// Maximum time for the start of the shell.
-const START_TIME: Duration = Duration::from_secs(60);
 /// Time without output, after the first output, from which a command in the background counts as started.
 const QUIET: Duration = Duration::from_secs(1);
 /// Time from which a command in the background counts as started if it prints nothing.
@@ -84,7 +82,7 @@ impl Terminal {
         });
         let scratch = scratch.to_owned();
         let mut terminal = Self { shell, input, output, reader: Some(reader), scratch, timeout, typed: 0 };
-        match terminal.output.recv_timeout(START_TIME) {
+        match terminal.output.recv_timeout(PATIENCE) {
             Ok(answer) if answer == "ready" => {}
             Ok(lacks) => return Err(format!("this machine {lacks}")),
             Err(_) => panic!("no shell for the page: {}", terminal.log()),

@@ -17,16 +17,13 @@ use crate::documentation::PageRunner;
 use crate::documentation::page::Page;
 use crate::documentation::terminal::ShellResult;
 use crate::root;
+use oarlock_test_cluster::{PATIENCE, Polling};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// The page whose commands make the installation.
 pub const INSTALL_PAGE: &str = "docs/install.md";
-/// Time within which a command must end, or a condition must hold, even on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(180);
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// Sections of the page that start the members, and turn authentication on.
 const CLUSTER_SECTIONS: [&str; 2] = ["Three members with TLS", "Add users, and turn authentication on"];
@@ -69,7 +66,8 @@ impl Installation {
     /// # Panics
     /// If a command of the page fails.
     pub fn start_cluster(scratch: &Path) -> Option<Self> {
-        let runner = match check_bridges().and_then(|()| PageRunner::new(&root(), scratch, TIMEOUT)) {
+        // Some commands of the manual are bulk work, such as a runbook that rewinds four databases.
+        let runner = match check_bridges().and_then(|()| PageRunner::new(&root(), scratch, 3 * PATIENCE)) {
             Ok(runner) => runner,
             Err(lacking) => {
                 oarlock_skip::skip("namespaces", lacking);
@@ -129,15 +127,17 @@ impl Installation {
     ///
     /// # Panics
     /// If that takes too long.
+    #[track_caller]
     pub fn wait_for(&mut self, command: &str, is_wanted: impl Fn(&str) -> bool) -> String {
-        let deadline = Instant::now() + TIMEOUT;
+        let mut polling = Polling::start();
         loop {
             let result = self.run(command);
             if result.code == Some(0) && is_wanted(&result.printed) {
                 return result.printed;
             }
-            assert!(Instant::now() < deadline, "{command}\n{}\n{}", result.printed, self.logs());
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(
+                polling.next_pause(|| format!("{command}\n{}\n{}", result.printed, self.logs())),
+            );
         }
     }
 

@@ -1,7 +1,6 @@
 //! Halts transfers at each point of a transaction, and kills a process or a server meanwhile. The results form a table
 //! with a row for each point and a column for each victim.
 
-use crate::PATIENCE;
 use crate::program::Program;
 use crate::stage::{CENTS, FORGETFUL, ROOT, Stage, words};
 use oarlock_atomic::Answer;
@@ -62,7 +61,7 @@ pub async fn column(stage: &mut Stage, resolvers: &[Program], victim: Victim, fi
     }
     resolvers.iter().for_each(|resolver| resolver.freeze(false));
     let since = strike(stage, victim, &mut cells).await;
-    stage.settled(PATIENCE).await;
+    stage.settled().await;
     for cell in &mut cells {
         if victim != Victim::Coordinator {
             if cell.point < Point::Answered {

@@ -3,24 +3,21 @@
 
 use crate::program::Program;
 use crate::stage::{CENTS, FORGETFUL, ROOT, Stage, words};
-use crate::{PATIENCE, stand};
+use crate::stand;
 use oarlock_atomic::{Answer, Error};
 use oarlock_client::Client;
-use oarlock_test_cluster::{Oarlock, eventually};
-use std::time::{Duration, Instant};
+use oarlock_test_cluster::{Oarlock, PATIENCE, eventually, wait_for_value};
+use std::time::Duration;
 use tokio::task::block_in_place;
 
 /// Waits until `count` damaged branches are recorded, and returns them as `ID RESOURCE`.
 async fn damage(stage: &Stage, root: &str, count: usize) -> Vec<String> {
     let operator = stage.operator(root);
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    let read = async || -> Vec<String> {
         let damage = operator.damage().await.expect("Oarlock serves");
-        if damage.len() >= count || Instant::now() > deadline {
-            return damage.iter().map(|one| format!("{} {}", one.id, one.resource)).collect();
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        damage.iter().map(|one| format!("{} {}", one.id, one.resource)).collect()
+    };
+    wait_for_value(read, |damage| damage.len() >= count).await
 }
 
 pub async fn transfer(stage: &Stage, root: &str, account: i32) -> (Program, String) {
@@ -45,11 +42,7 @@ async fn a_branch_that_was_ended_by_hand_is_told_by_name() {
             // As long as the connection of a branch exists, MariaDB lets no other connection finish the branch.
             coordinator.kill().await;
         }
-        let deadline = Instant::now() + PATIENCE;
-        while let Err(error) = stage.books.roll_back(name, &id).await {
-            assert!(Instant::now() < deadline, "the branch is prepared: {error}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        wait_for_value(async || stage.books.roll_back(name, &id).await, Result::is_ok).await.ok();
         if name == "bank" {
             coordinator.go().await;
             coordinator.says("answer").await;
@@ -61,7 +54,7 @@ async fn a_branch_that_was_ended_by_hand_is_told_by_name() {
     let mut resolver = stage.program("resolve", ROOT, &words("--forget-after=2s"));
     resolver.says("resolving").await;
     assert_eq!(damage(&stage, ROOT, 2).await, ids);
-    stage.settled(PATIENCE).await;
+    stage.settled().await;
     let operator = stage.operator(ROOT);
     let id = ids[0].split(' ').next().and_then(|id| id.parse().ok()).expect("it was made of an id");
     assert!(operator.acknowledge(id, "bank").await.expect("Oarlock serves"));
@@ -79,14 +72,14 @@ async fn a_database_from_an_old_copy_lacks_what_is_told_by_name() {
     coordinator.go().await;
     coordinator.says("answer").await;
     let resolvers = [stage.resolver(ROOT).await, stage.resolver(FORGETFUL).await];
-    stage.settled(PATIENCE).await;
+    stage.settled().await;
     let (_living, lost) = transfer(&stage, FORGETFUL, 1).await;
     forgotten(&stage, &lost).await;
     drop(resolvers);
     block_in_place(|| stage.bank.restore(&copy));
 
     let _resolver = stage.resolver(ROOT).await;
-    stage.settled(PATIENCE).await;
+    stage.settled().await;
     let balances = stage.books.balances().await.expect("both serve");
     assert_eq!(balances[0].moved(), Some(CENTS), "{again} is prepared again, and committed again");
     assert_eq!(balances[1].moved(), None, "half of {lost} is gone for good");
@@ -98,7 +91,7 @@ async fn a_database_from_an_old_copy_lacks_what_is_told_by_name() {
 /// Waits until the decision is forgotten, so that only receipts prove that the transaction happened.
 async fn forgotten(stage: &Stage, id: &str) {
     let (operator, id) = (stage.operator(FORGETFUL), id.parse().expect("the program tells ids"));
-    eventually(PATIENCE, &format!("{id} is forgotten"), async || {
+    eventually(&format!("{id} is forgotten"), async || {
         operator.show(id).await.expect("Oarlock serves").decision.is_none()
     })
     .await;
@@ -122,7 +115,7 @@ async fn a_restored_cluster_presumes_nothing() {
     restore(&mut stage, &oarlock, &backup).await;
 
     let _resolver = stage.resolver(ROOT).await;
-    eventually(PATIENCE, "the branch is committed, as the bank's receipt says", async || {
+    eventually("the branch is committed, as the bank's receipt says", async || {
         !stage.books.in_doubt().await.expect("both serve").contains(&committed)
     })
     .await;
@@ -135,7 +128,7 @@ async fn a_restored_cluster_presumes_nothing() {
     assert!(matches!(refused, Some(Error::OtherCluster { .. })), "{refused:?}");
 
     stage.operator(ROOT).confirm_cluster().await.expect("it serves");
-    stage.settled(PATIENCE).await;
+    stage.settled().await;
     let balances = stage.balances().await;
     assert_eq!((balances[0].moved(), balances[1].moved()), (Some(CENTS), Some(0)));
     assert_eq!(stage.outcome(ROOT, &committed).await, Answer::Committed);
@@ -155,6 +148,10 @@ async fn restore(stage: &mut Stage, oarlock: &Oarlock, backup: &str) {
         (member.options.data_dir, member.options.initial_token) = (place, "restored".into());
     }
     stage.cluster.members.iter_mut().for_each(oarlock_test_cluster::MemberProcess::start);
-    stage.cluster.wait_ready(PATIENCE).await;
-    stage.client = Client::connect(stage.cluster.endpoints()).await.expect("the cluster serves");
+    stage.cluster.wait_ready().await;
+    stage.client = Client::builder()
+        .deadline(PATIENCE)
+        .connect(stage.cluster.endpoints())
+        .await
+        .expect("the cluster serves");
 }

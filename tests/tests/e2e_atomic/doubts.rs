@@ -38,6 +38,7 @@ impl InDoubtMonitor {
 async fn look(last: Arc<Mutex<BTreeMap<String, Instant>>>, books: BankAndShop, name: &str) {
     loop {
         // A stopped database cannot answer, although it still has its branches on disk.
+        // Not a timeout: the query is repeated.
         if let Ok(Ok(found)) = tokio::time::timeout(Duration::from_secs(1), books.in_doubt_at(name)).await {
             let now = Instant::now();
             let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);

@@ -20,8 +20,6 @@ use std::time::{Duration, Instant};
 
 /// Number of accounts for each column of the table.
 const COLUMN: u32 = 16;
-/// Time within which all branches must be finished, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(40);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a database or a broker"]
@@ -59,7 +57,7 @@ async fn the_resolver_dies(stage: &Stage, first: i32) -> Vec<CellResult> {
         resolver.says("at").await;
         resolver.kill().await;
         let successor = stage.resolver(ROOT).await;
-        stage.settled(PATIENCE).await;
+        stage.settled().await;
         let in_doubt = stage.doubts.after(since, &id);
         let answer = stage.outcome(ROOT, &id).await;
         drop(successor);
@@ -95,7 +93,7 @@ async fn a_frozen_coordinator_decides_nothing() {
     let (mut coordinator, id) = stand(&stage, "--account=0 --stop=prepared").await;
     coordinator.freeze(true);
     let frozen = Instant::now();
-    stage.settled(PATIENCE).await;
+    stage.settled().await;
     let in_doubt = stage.doubts.after(frozen, &id);
     coordinator.freeze(false);
     coordinator.go().await;
@@ -105,7 +103,7 @@ async fn a_frozen_coordinator_decides_nothing() {
     assert!(!answer.starts_with("committed"), "{answer}");
     assert_eq!(stage.outcome(ROOT, &id).await, Answer::Aborted);
     assert_eq!(stage.balances().await[0].moved(), Some(0));
-    stage.settled(PATIENCE).await;
+    stage.settled().await;
 }
 
 /// The database or Oarlock executes a request, but the response is lost.
@@ -154,7 +152,7 @@ async fn a_lost_answer_is_no_lost_money() {
         );
         assert_eq!(outcome == Answer::Aborted, *expected == "aborted", "{lost}: {outcome:?}");
     }
-    stage.settled(PATIENCE).await;
+    stage.settled().await;
     for ((lost, expected), balance) in losses.iter().zip(stage.balances().await) {
         let moved = if *expected == "aborted" { 0 } else { CENTS };
         assert_eq!(balance.moved(), Some(moved), "{lost}");

@@ -1,15 +1,11 @@
 //! Handle for a process of the program `transfers`, which can be halted, frozen and killed.
 
 use nix::sys::signal::Signal;
-use oarlock_test_cluster::{binary, send_signal};
+use oarlock_test_cluster::{PATIENCE, binary, send_signal};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-
-/// Time within which the program must print an expected line. It covers session timeouts and starts of databases on a
-/// busy machine.
-const PATIENCE: Duration = Duration::from_secs(90);
 
 /// A process of `transfers`. Dropping it kills the process.
 pub struct Program {
@@ -34,10 +30,8 @@ impl Program {
 
     /// Waits for a line that begins with this word, and returns the rest of the line.
     pub async fn says(&mut self, word: &str) -> String {
-        let deadline = Instant::now() + PATIENCE;
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let line = tokio::time::timeout(left, self.lines.next_line()).await;
+            let line = tokio::time::timeout(PATIENCE, self.lines.next_line()).await;
             let line = line.ok().and_then(Result::ok).flatten();
             let line = line.unwrap_or_else(|| panic!("it never said {word}: {}: {:?}", self.what, self.said));
             self.said.push(line.clone());

@@ -2,20 +2,16 @@
 
 use crate::damage::transfer;
 use crate::stage::{CENTS, ROOT, Stage};
-use crate::{PATIENCE, stand};
+use crate::stand;
 use oarlock_atomic::{Answer, Coordinator, Error};
 use oarlock_client::Client;
 use oarlock_client::site::Failover;
-use oarlock_test_cluster::{eventually, wait_for_sites};
-use std::time::{Duration, Instant};
+use oarlock_test_cluster::{DEFAULT_ELECTIONS, PATIENCE, eventually, wait_for_sites, wait_for_value};
+use std::time::Duration;
 
 /// Switches over. A busy machine may leave the site behind for a moment, and the switch is refused then.
 async fn switch_over(client: &Client, site: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    while let Err(error) = client.switchover(site).await {
-        assert!(Instant::now() < deadline, "{error}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    wait_for_value(async || client.switchover(site).await.map(drop), Result::is_ok).await.ok();
 }
 
 /// Switches over and back while a transfer is prepared, and again while it is half done.
@@ -31,7 +27,8 @@ async fn switchovers_change_nothing(stage: &Stage) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a database or a broker"]
 async fn no_transfer_ends_half_done_when_sites_change() {
-    let Some(mut stage) = Stage::open(5).await else { return };
+    // A site counts as silent after one election timeout.
+    let Some(mut stage) = Stage::open_with(5, &[DEFAULT_ELECTIONS]).await else { return };
     let b = stage.cluster.add_second_site(&stage.client).await;
     switchovers_change_nothing(&stage).await;
 
@@ -54,7 +51,7 @@ async fn no_transfer_ends_half_done_when_sites_change() {
     let _resolver = stage.resolver(ROOT).await;
     let answer = survivor.says("answer").await;
     assert!(answer.starts_with("undecided"), "{answer}");
-    eventually(PATIENCE, "the branch is committed, as the bank's receipt says", async || {
+    eventually("the branch is committed, as the bank's receipt says", async || {
         !stage.books.in_doubt().await.expect("both serve").contains(&committed)
     })
     .await;
@@ -65,7 +62,7 @@ async fn no_transfer_ends_half_done_when_sites_change() {
 
     survivor.kill().await;
     stage.operator(ROOT).confirm_cluster().await.expect("it serves");
-    stage.settled(PATIENCE).await;
+    stage.settled().await;
     let moved: Vec<_> = stage.balances().await.iter().map(|balance| balance.moved()).collect();
     assert_eq!(moved, [CENTS, CENTS, 0, CENTS, CENTS].map(Some));
     assert_eq!(stage.outcome(ROOT, &committed).await, Answer::Committed);

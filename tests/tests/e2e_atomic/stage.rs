@@ -5,11 +5,11 @@ use crate::doubts::InDoubtMonitor;
 use crate::program::Program;
 use oarlock_atomic::{Answer, Coordinator, Operator, TxId};
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, wait_for_value};
+use oarlock_test_cluster::{Cluster, PATIENCE, wait_for_value};
 use oarlock_test_databases::{Server, mariadb, pgbouncer, postgres};
 use oarlock_transfers::bank_and_shop::{Balance, BankAndShop, INITIALLY};
 use oarlock_transfers::methods::{self, BANK_SETTINGS, SHOP_SETTINGS};
-use std::time::{Duration, Instant};
+use std::collections::BTreeSet;
 use tokio::task::block_in_place;
 
 /// Root of transactions whose decisions are forgotten after the default time.
@@ -40,12 +40,17 @@ impl Stage {
     /// Starts all servers, and creates this number of accounts. Skips the running test and returns `None` if a database
     /// is not installed.
     pub async fn open(accounts: u32) -> Option<Self> {
+        Self::open_with(accounts, &[]).await
+    }
+
+    /// Like [`open`](Self::open), with these flags for the members.
+    pub async fn open_with(accounts: u32, flags: &[&str]) -> Option<Self> {
         let (bank, shop) = block_in_place(|| postgres(&BANK_SETTINGS).zip(mariadb(&SHOP_SETTINGS)))?;
         let pool = match std::env::var_os("TRANSFERS_POOL") {
             Some(_) => Some(block_in_place(|| pgbouncer(&bank, &POOL_SETTINGS))?),
             None => None,
         };
-        let cluster = Cluster::start(3, &[]).await;
+        let cluster = Cluster::start(3, flags).await;
         let books = BankAndShop::new(&bank.url(), &shop.url()).expect("the servers' addresses make sense");
         books.create(accounts).await.expect("new databases take tables");
         for (name, resource) in methods::resources(&bank.url(), &shop.url()).expect("both serve") {
@@ -53,7 +58,11 @@ impl Stage {
             let problems = resource.check().await.expect("it answers");
             assert!(problems.is_empty(), "{name}: {problems:?}");
         }
-        let client = Client::connect(cluster.endpoints()).await.expect("the cluster serves");
+        let client = Client::builder()
+            .deadline(PATIENCE)
+            .connect(cluster.endpoints())
+            .await
+            .expect("the cluster serves");
         let doubts = InDoubtMonitor::watch(&books);
         Some(Self { cluster, bank, pool, shop, books, doubts, client, accounts })
     }
@@ -93,24 +102,20 @@ impl Stage {
         let (bank, shop) = methods::connect(&self.bank.url(), &self.shop.url()).expect("both serve");
         let builder = Coordinator::new(&session, root).resource("bank", bank).resource("shop", shop);
         let coordinator = builder.start().await.expect("a root can have many coordinators");
-        let begun = Instant::now();
-        loop {
-            let answer = coordinator.outcome(id).await;
-            if matches!(answer, Ok(Answer::Committed | Answer::Aborted | Answer::TooOld)) {
-                session.close().await.expect("the cluster serves");
-                return answer.expect("it was looked at");
-            }
-            assert!(begun.elapsed() < Duration::from_secs(40), "{id}: {answer:?}");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        let is_final = |answer: &Result<Answer, _>| {
+            matches!(answer, Ok(Answer::Committed | Answer::Aborted | Answer::TooOld))
+        };
+        let answer = wait_for_value(async || coordinator.outcome(id).await, is_final).await;
+        session.close().await.expect("the cluster serves");
+        answer.expect("it was looked at")
     }
 
     /// Waits until no branch is in doubt.
-    pub async fn settled(&self, patience: Duration) {
-        let in_doubt = async || self.books.in_doubt().await;
-        wait_for_value(patience, in_doubt, |left| {
-            left.as_ref().is_ok_and(std::collections::BTreeSet::is_empty)
-        })
+    pub async fn settled(&self) {
+        wait_for_value(
+            async || self.books.in_doubt().await.map_err(|error| error.to_string()),
+            |left| left.as_ref().is_ok_and(BTreeSet::is_empty),
+        )
         .await
         .ok();
     }

@@ -7,7 +7,7 @@ use oarlock_atomic::message::Message;
 use oarlock_atomic::outbox::{self, Relay, SqliteOutbox, Table, Webhook};
 use oarlock_client::Client;
 use oarlock_client::recipes::singleton::Singleton;
-use oarlock_test_cluster::Cluster;
+use oarlock_test_cluster::{Cluster, finished};
 use std::time::{Duration, Instant};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -34,12 +34,7 @@ async fn a_message_comes_again_when_the_webhook_wants_it() {
     let relay = Relay::new(table, webhook.expect("the address is right"));
     let _running = relay.start(Singleton::new(&client, "relay"));
 
-    let mut next = async || {
-        tokio::time::timeout(Duration::from_secs(60), arrivals.recv())
-            .await
-            .expect("in time")
-            .expect("it runs")
-    };
+    let mut next = async || finished("the message arrives", arrivals.recv()).await.expect("it runs");
     let first = next().await;
     let pause = next().await - first;
     assert!(pause >= Duration::from_secs(4), "it came again after {pause:?}");

@@ -7,9 +7,6 @@ use oarlock_client::{Client, prefix};
 use oarlock_test_cluster::{Cluster, Oarlock, eventually, eventually_blocking, free_ports};
 use std::fs;
 use std::process::{Command, Stdio};
-use std::time::Duration;
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The file's section for an instance of `web`, with a check that takes a moment.
 fn service(instance: &str, port: u16) -> String {
@@ -46,17 +43,15 @@ async fn a_reload_changes_services_without_a_gap() {
     let reload = |text: &str, expected: &str| {
         fs::write(&file, text).expect("it is ours");
         kill(process, Signal::SIGHUP).expect("it runs");
-        eventually_blocking(PATIENCE, expected, || {
-            fs::read_to_string(&log).expect("a log").contains(expected)
-        });
+        eventually_blocking(expected, || fs::read_to_string(&log).expect("a log").contains(expected));
     };
-    eventually(PATIENCE, "all are usable", async || usable().len() == 4).await;
+    eventually("all are usable", async || usable().len() == 4).await;
 
     oarlock.text(&["service", "health", "web", "held", "draining"]);
-    eventually(PATIENCE, "one is held", async || usable().len() == 3).await;
+    eventually("one is held", async || usable().len() == 3).await;
     // The agent learns of the override by a watch of its own.
     let has_seen = || listed(port).contains("draining");
-    eventually_blocking(PATIENCE, "the agent knows it", has_seen);
+    eventually_blocking("the agent knows it", has_seen);
     let records = prefix("/oarlock/services/web/");
     let before = client.range(records.clone()).await.expect("it serves").revision;
 
@@ -64,12 +59,8 @@ async fn a_reload_changes_services_without_a_gap() {
     let second =
         [service("changed", 81), service("held", 81), service("new", 80), service("same", 80)].concat();
     reload(&format!("drain = '0s'\n{second}"), "the changes of http need a restart");
-    eventually(PATIENCE, "the new file applies", async || usable() == ["changed:81", "new:80", "same:80"])
-        .await;
-    eventually(PATIENCE, "the earlier sessions end", async || {
-        oarlock.json_lines(&["session", "ls"]).len() == 4
-    })
-    .await;
+    eventually("the new file applies", async || usable() == ["changed:81", "new:80", "same:80"]).await;
+    eventually("the earlier sessions end", async || oarlock.json_lines(&["session", "ls"]).len() == 4).await;
     assert!(
         listed(port).contains(r#""instance":"new""#) && !listed(port).contains("removed"),
         "{}",

@@ -6,8 +6,6 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(30);
-
 /// Exit codes from the documentation.
 const USAGE: i32 = 2;
 const NOT_FOUND: i32 = 3;
@@ -86,7 +84,7 @@ async fn expiry(oarlock: &Oarlock) {
     assert_eq!(number(&session, "timeout_ms"), 3_600_000);
     assert_eq!(oarlock.json(&["get", "/long"])["owner"], session["session"]);
     oarlock.text(&["put", "/short", "v", "--ttl", "1s"]);
-    eventually(PATIENCE, "the key expires", async || oarlock.run(&["get", "/short"]).code == NOT_FOUND).await;
+    eventually("the key expires", async || oarlock.run(&["get", "/short"]).code == NOT_FOUND).await;
     assert_eq!(oarlock.text(&["get", "/long"]), "v");
 }
 
@@ -178,7 +176,7 @@ async fn ephemerals(oarlock: &Oarlock) {
     oarlock.fails(1, &["ephemeral", "/e", "mine", "--", "/no/such/program"]);
     oarlock.fails(NOT_FOUND, &["get", "/e"]);
     let first = oarlock.start(&mut oarlock.command(&["ephemeral", "/lock", "first", "--exclusive"]));
-    eventually(PATIENCE, "the first has the lock", async || oarlock.run(&["get", "/lock"]).code == 0).await;
+    eventually("the first has the lock", async || oarlock.run(&["get", "/lock"]).code == 0).await;
     let waiting = ["ephemeral", "/lock", "second", "--exclusive", "--", "true"];
     let second = oarlock.start(&mut oarlock.command(&waiting));
     tokio::time::sleep(Duration::from_millis(500)).await;
@@ -209,7 +207,7 @@ async fn members_and_leadership() {
         let members = status.as_array().expect("a list");
         members.iter().any(|member| member["role"] == "leader" && member["name"] == follower["name"])
     };
-    eventually(PATIENCE, "the other leads", async || leads()).await;
+    eventually("the other leads", async || leads()).await;
     oarlock.text(&["move-leader"]);
     oarlock.text(&["member", "add", "spare", "--peer-urls", "http://127.0.0.1:9", "--learner"]);
     assert!(oarlock.text(&["member", "list"]).contains("learner"));
@@ -229,7 +227,7 @@ async fn a_snapshot_founds_another_cluster() {
         before.text(&["put", &format!("/k/{number:02}"), "kept"]);
     }
     let session = before.start(&mut before.command(&["ephemeral", "/mine", "x"]));
-    eventually(PATIENCE, "the key is there", async || before.run(&["get", "/mine"]).code == 0).await;
+    eventually("the key is there", async || before.run(&["get", "/mine"]).code == 0).await;
     let file = old.directory().join("backup.oar");
     let path = file.to_string_lossy().into_owned();
     let saved = before.json(&["snapshot", "save", &path]);
@@ -254,8 +252,8 @@ async fn a_snapshot_founds_another_cluster() {
     }
     old.members[0].kill();
     new.members.iter_mut().for_each(oarlock_test_cluster::MemberProcess::start);
-    new.wait_ready(PATIENCE).await;
-    new.wait_equal_digests(PATIENCE).await;
+    new.wait_ready().await;
+    new.wait_equal_digests().await;
     let after = Oarlock::new(&new.endpoints());
     assert_eq!(after.text(&["ls", "/k/", "--count"]), "50");
     after.fails(NOT_FOUND, &["get", "/mine"]);

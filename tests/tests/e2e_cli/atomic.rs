@@ -50,7 +50,7 @@ impl Stage {
     async fn start_agent(&mut self) {
         let agent = self.oarlock.start(&mut self.oarlock.command(&["agent", "--config", &self.config]));
         self.agent = Some(agent);
-        eventually(IN_DOUBT_MAX, "the agent has a coordinator", async || {
+        eventually("the agent has a coordinator", async || {
             self.ask("GET", "/v1/atomic/0000000000000001:1:1", &[], "").await.0 != 503
         })
         .await;

@@ -2,7 +2,9 @@
 
 use super::groups::Background;
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, Oarlock, free_ports, previous, wait_for_value};
+use oarlock_test_cluster::{
+    Cluster, DEFAULT_ELECTIONS, Oarlock, PATIENCE, free_ports, previous, wait_for_value,
+};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::time::{Duration, Instant};
@@ -11,7 +13,6 @@ pub(super) const USAGE: i32 = 2;
 pub(super) const UNHEALTHY: i32 = 4;
 pub(super) const REFUSED: i32 = 5;
 const NO_ANSWER: i32 = 6;
-pub(super) const PATIENCE: Duration = Duration::from_secs(90);
 const HEALTHY: &str = "3 of 3 members agree; one may fail.";
 /// Findings that the machine of a test may have for real, and the advice for a cluster on it.
 pub(super) const IGNORED: &str = "one-machine,open-access,disk-low,slow-disk,late-heartbeats,leader-changes";
@@ -36,7 +37,7 @@ pub(super) async fn wait_for_doctor(
     is_expected: impl Fn(&Value) -> bool,
 ) -> (i32, Value) {
     let run = async || doctor(oarlock, arguments);
-    wait_for_value(PATIENCE, run, |(_, result)| !result.is_null() && is_expected(result)).await
+    wait_for_value(run, |(_, result)| !result.is_null() && is_expected(result)).await
 }
 
 pub(super) fn is_healthy(result: &Value) -> bool {
@@ -46,7 +47,7 @@ pub(super) fn is_healthy(result: &Value) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_leader_is_a_finding_only_after_ten_seconds() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     assert_eq!(wait_for_doctor(&oarlock, &[], is_healthy).await.0, 0);
     let advice = oarlock.run(&["doctor"]).out;
@@ -79,8 +80,7 @@ async fn a_killed_leader_is_a_finding_only_after_ten_seconds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_logs_in_without_a_majority_and_sees_only_what_is_permitted() {
-    let mut cluster = Cluster::start(3, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
+    let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let file = cluster.directory().join("password").display().to_string();
     std::fs::write(&file, "correct horse").expect("the test's directory is writable");
@@ -132,8 +132,8 @@ async fn a_rolling_upgrade_is_only_advice_and_old_members_are_not_silent() {
     let oarlock = Oarlock::new(&cluster.endpoints()[2..]);
     wait_for_doctor(&oarlock, &[], is_healthy).await;
     for position in 0..3 {
-        cluster.members[position].replace(None, PATIENCE).await;
-        cluster.wait_ready(PATIENCE).await;
+        cluster.members[position].replace(None).await;
+        cluster.wait_ready().await;
         let (code, result) = wait_for_doctor(&oarlock, &[], |result| {
             assert!(result["worst"].is_null() || result["worst"] == "advice", "{result:#}");
             let unchecked = result["unchecked"].as_array().map(Vec::len);

@@ -1,9 +1,9 @@
 //! Tests what doctor says about clients' certificates and unfinished changes, and what such a client says itself.
 
-use super::doctor::{PATIENCE, wait_for_doctor};
+use super::doctor::wait_for_doctor;
 use super::groups::Background;
 use oarlock_client::Client;
-use oarlock_test_cluster::{Certificates, Cluster, Oarlock, eventually};
+use oarlock_test_cluster::{Certificates, Cluster, DEFAULT_ELECTIONS, Oarlock, eventually};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::process::Command;
@@ -47,7 +47,8 @@ async fn doctor_names_a_clients_old_certificate_and_an_unfinished_replacement() 
     const ENDS: &str = "client-certificate-ends";
     let certificates = Certificates::make(&["app", "me"]);
     backdate(&certificates, "84 hours");
-    let mut cluster = Cluster::start(3, &texts(&certificates.of_all())).await;
+    let flags = [certificates.of_all(), vec![DEFAULT_ELECTIONS.to_owned()]].concat();
+    let mut cluster = Cluster::start(3, &texts(&flags)).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let login = login(&certificates, "me");
     let login = texts(&login);
@@ -74,7 +75,7 @@ async fn doctor_names_a_clients_old_certificate_and_an_unfinished_replacement() 
     let name = result["members"][2]["name"].as_str().expect("a name");
     cluster.members[2].kill();
     let replace = [&["member", "replace", name], &login[..]].concat();
-    eventually(PATIENCE, "the member is replaced", async || oarlock.run(&replace).code == 0).await;
+    eventually("the member is replaced", async || oarlock.run(&replace).code == 0).await;
     let is_missing = |result: &Value| says(result, "member-missing").is_some_and(|says| says.contains(name));
     wait_for_doctor(&oarlock, &login, is_missing).await;
 }
@@ -96,5 +97,5 @@ async fn an_agent_names_its_expired_certificate() {
     let has_warned = async || {
         fs::read_to_string(certificates.file("log")).is_ok_and(|log| log.contains("user-app.crt expired at"))
     };
-    eventually(PATIENCE, "the agent names the cause", has_warned).await;
+    eventually("the agent names the cause", has_warned).await;
 }

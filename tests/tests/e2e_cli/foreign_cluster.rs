@@ -2,9 +2,6 @@
 
 use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually};
 use oarlock_tests::start_held_at_level;
-use std::time::Duration;
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn revision_of(cluster: &Cluster) -> u64 {
     cluster.members[0].status().await.expect("it serves").header.unwrap_or_default().revision
@@ -14,7 +11,7 @@ async fn revision_of(cluster: &Cluster) -> u64 {
 async fn check_commands_beside(foreign: &Cluster, own: &Cluster) {
     Oarlock::new(&own.endpoints()).text(&["site", "rename", "main", "ours"]);
     Oarlock::new(&foreign.endpoints()).text(&["site", "rename", "main", "theirs"]);
-    own.wait_equal_digests(PATIENCE).await;
+    own.wait_equal_digests().await;
     let all = [&foreign.endpoints()[..1], &own.endpoints()].concat();
     let file = own.directory().join("backup").display().to_string();
 
@@ -48,14 +45,12 @@ async fn check_commands_beside(foreign: &Cluster, own: &Cluster) {
 async fn a_cluster_without_a_lineage_is_told_from_a_foreign_one() {
     let (own, foreign) =
         tokio::join!(start_held_at_level(4, Cluster::prepare(3, &[])), Cluster::start(1, &[]));
-    foreign.wait_risen(PATIENCE).await;
     check_commands_beside(&foreign, &own).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
     let (own, foreign) = tokio::join!(Cluster::start(2, &[]), Cluster::start(1, &[]));
-    tokio::join!(own.wait_risen(PATIENCE), foreign.wait_risen(PATIENCE));
     check_commands_beside(&foreign, &own).await;
 
     let lineage = own.members[0].lineage().await.expect("it serves");
@@ -80,8 +75,7 @@ async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_candidate_stays_with_its_cluster_from_term_to_term() {
     let (mut own, mut foreign) = tokio::join!(Cluster::start(2, &[]), Cluster::start(1, &[]));
-    tokio::join!(own.wait_risen(PATIENCE), foreign.wait_risen(PATIENCE));
-    own.wait_equal_digests(PATIENCE).await;
+    own.wait_equal_digests().await;
     let oarlock = Oarlock::new(&[own.endpoints(), foreign.endpoints()].concat());
     let log = own.directory().join("candidate.log");
     let count = |text| std::fs::read_to_string(&log).expect("it was created").matches(text).count();
@@ -92,13 +86,13 @@ async fn a_candidate_stays_with_its_cluster_from_term_to_term() {
     let mut command = oarlock.command(&["--timeout", "2s", "elect", "run", "e", "--again", "--", "true"]);
     let mut candidate =
         command.stderr(std::fs::File::create(&log).expect("created")).spawn().expect("it starts");
-    eventually(PATIENCE, "the first term", async || count("you are the leader") > 0).await;
+    eventually("the first term", async || count("you are the leader") > 0).await;
     own.members.iter_mut().for_each(MemberProcess::kill);
     foreign.members[0].start();
-    foreign.wait_ready(PATIENCE).await;
+    foreign.wait_ready().await;
 
     let rounds = count("a candidate again");
-    eventually(PATIENCE, "two more rounds", async || count("a candidate again") >= rounds + 2).await;
+    eventually("two more rounds", async || count("a candidate again") >= rounds + 2).await;
     candidate.kill().expect("it runs");
     candidate.wait().expect("it ends");
     assert_eq!(revision_of(&foreign).await, revision);

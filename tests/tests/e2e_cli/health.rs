@@ -1,11 +1,9 @@
 //! Tests that nothing looks healthy unless it is: doctor's verdict and its gate for restarts, faults that recur, limits
 //! that come near, and commands that were refused.
 
-use super::doctor::{
-    IGNORED, PATIENCE, REFUSED, UNHEALTHY, USAGE, doctor, findings, is_healthy, wait_for_doctor,
-};
+use super::doctor::{IGNORED, REFUSED, UNHEALTHY, USAGE, doctor, findings, is_healthy, wait_for_doctor};
 use oarlock_client::Client;
-use oarlock_test_cluster::{Certificates, Cluster, Oarlock};
+use oarlock_test_cluster::{Certificates, Cluster, DEFAULT_ELECTIONS, Oarlock, PATIENCE};
 use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -71,7 +69,7 @@ async fn restarts_behind_the_gate_keep_the_majority() {
     for round in 0..rounds {
         wait_for_gate(&oarlock);
         let position: usize = round % 3;
-        assert!(cluster.members[position].stop(PATIENCE).await, "round {round}");
+        assert!(cluster.members[position].stop().await, "round {round}");
         // Checked at once, because a member that is still starting would come up during a longer wait.
         for other in [(position + 1) % 3, (position + 2) % 3] {
             let status = cluster.members[other].status().await;
@@ -106,8 +104,8 @@ async fn crashes_add_up_to_a_finding_and_restarts_do_not() {
     let mut cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     for _ in 0..2 {
-        cluster.members[0].replace(None, PATIENCE).await;
-        cluster.wait_ready(PATIENCE).await;
+        cluster.members[0].replace(None).await;
+        cluster.wait_ready().await;
     }
     for crash in 1..=3 {
         assert_eq!(
@@ -117,7 +115,7 @@ async fn crashes_add_up_to_a_finding_and_restarts_do_not() {
         );
         cluster.members[0].kill();
         cluster.members[0].start();
-        cluster.wait_ready(PATIENCE).await;
+        cluster.wait_ready().await;
     }
     let (code, result) =
         wait_for_doctor(&oarlock, &[], |result| result["pending"] == Value::Array(Vec::new())).await;
@@ -183,7 +181,7 @@ async fn a_new_certificate_with_a_short_life_is_no_finding() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_says_that_there_is_no_leader() {
     const WARNING: &str = "no member knows a leader";
-    let mut cluster = Cluster::start(2, &[]).await;
+    let mut cluster = Cluster::start(2, &[DEFAULT_ELECTIONS]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let wait_until_it_warns = |is_wanted: bool| {
         let deadline = Instant::now() + PATIENCE;
@@ -199,7 +197,6 @@ async fn status_says_that_there_is_no_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_status_ends_with_the_code_for_a_refusal() {
     let cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let file = cluster.directory().join("password").display().to_string();
     std::fs::write(&file, "correct horse").expect("the test's directory is writable");

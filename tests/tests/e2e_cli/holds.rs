@@ -2,12 +2,11 @@
 //! ends. After a signal, both end in order.
 
 use nix::sys::signal::Signal;
-use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking, send_signal};
+use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, eventually_blocking, send_signal};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 /// Shell command that writes the time into a file repeatedly, in a child process, while the shell only waits.
 const BEATS: &str =
     r#"sh -c 'while :; do date +%s%N >"$0.new"; mv "$0.new" "$0"; sleep 0.02; done' "$0" & wait"#;
@@ -26,7 +25,7 @@ impl Held {
         let path = file.to_str().expect("a path is text");
         let command = [verb, &["--", "sh", "-c", script, path]].concat();
         let held = Self { oarlock: oarlock.start(&mut oarlock.command(&command)), file };
-        eventually_blocking(PATIENCE, "it runs", || held.beats());
+        eventually_blocking("it runs", || held.beats());
         held
     }
 
@@ -92,7 +91,7 @@ async fn whatever_ends_it_ends_what_it_started() {
         let mut held = Held::start(&oarlock, verb, BEATS, file);
         held.signal(Signal::SIGKILL);
         held.ended();
-        eventually_blocking(PATIENCE, &format!("{verb:?} leaves nothing behind"), || !held.beats());
+        eventually_blocking(&format!("{verb:?} leaves nothing behind"), || !held.beats());
     }
     for signal in [Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGINT, Signal::SIGUSR1] {
         let file = cluster.directory().join(format!("signal-{signal}"));
@@ -181,7 +180,7 @@ async fn whoever_is_alone_in_a_pool_leaves_at_once_and_a_second_signal_waits_for
             let mut members = members.as_array().expect("a list").iter();
             members.any(|one| one["instance"] == instance && one["shards"] != 0)
         };
-        eventually_blocking(PATIENCE, "it owns something", active);
+        eventually_blocking("it owns something", active);
         held
     };
     let mut alone = join("one");
@@ -195,7 +194,7 @@ async fn whoever_is_alone_in_a_pool_leaves_at_once_and_a_second_signal_waits_for
     let slow = ["pool", "join", "p", "--instance", "slow", "--answers", "--", "sleep", "60"];
     let slow = Held { oarlock: oarlock.start(&mut oarlock.command(&slow)), file: PathBuf::new() };
     let members = || oarlock.json(&["pool", "status", "p"])["members"].clone();
-    eventually_blocking(PATIENCE, "the other is there", || {
+    eventually_blocking("the other is there", || {
         members().as_array().is_some_and(|all| all.iter().any(|one| one["instance"] == "slow"))
     });
     leaving.signal(Signal::SIGTERM);
@@ -215,7 +214,7 @@ async fn a_session_is_closed_on_every_signal_that_can_be_heard() {
     for signal in [Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGINT, Signal::SIGALRM] {
         let verb = ["session", "open", "--ttl", "60s"];
         let mut held = Held { oarlock: oarlock.start(&mut oarlock.command(&verb)), file: PathBuf::new() };
-        eventually_blocking(PATIENCE, "it is open", || oarlock.json_lines(&["session", "ls"]).len() == 1);
+        eventually_blocking("it is open", || oarlock.json_lines(&["session", "ls"]).len() == 1);
         held.signal(signal);
         assert_eq!(held.ended().code(), Some(0), "signal {signal}");
         assert!(oarlock.json_lines(&["session", "ls"]).is_empty(), "signal {signal}");

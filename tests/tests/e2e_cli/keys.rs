@@ -3,20 +3,17 @@
 use super::groups::Background;
 use super::output::on_terminal;
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, Oarlock};
+use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
-use std::time::Duration;
 
 const USAGE: i32 = 2;
 const NOT_FOUND: i32 = 3;
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Starts a member at the highest release level.
 pub async fn start() -> (Cluster, Oarlock, Client) {
     let cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(TIMEOUT).await;
-    let client = Client::builder().deadline(TIMEOUT).connect(cluster.endpoints()).await.expect("it listens");
+    let client = Client::builder().deadline(PATIENCE).connect(cluster.endpoints()).await.expect("it listens");
     let oarlock = Oarlock::new(&cluster.endpoints());
     (cluster, oarlock, client)
 }

@@ -3,12 +3,10 @@
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, Oarlock, free_ports};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, NEVER, Oarlock, PATIENCE, free_ports};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Asks for a name over UDP and TCP, which must agree. Returns the code and the records.
 async fn dig(dns: &str, name: &str, kind: RecordType) -> (ResponseCode, Vec<String>) {
@@ -28,7 +26,7 @@ async fn dig(dns: &str, name: &str, kind: RecordType) -> (ResponseCode, Vec<Stri
         tcp.read_exact(&mut streamed).await.map(|_| [datagram, streamed])
     };
     let replies =
-        tokio::time::timeout(TIMEOUT, exchange).await.expect("in time").expect("the member listens");
+        tokio::time::timeout(PATIENCE, exchange).await.expect("in time").expect("the member listens");
     let [udp, tcp] = replies.map(|reply| {
         let reply = Message::from_vec(&reply).expect("a reply");
         let records = reply.answers.iter().chain(&reply.additionals).map(|record| record.data.to_string());
@@ -57,7 +55,7 @@ async fn start() -> (Cluster, Client, String) {
     let dns = format!("127.0.0.1:{}", free_ports(1)[0]);
     let cluster = Cluster::start(1, &["--dns-listen", &dns]).await;
     let client = Client::connect(cluster.endpoints()).await.expect("the cluster is ready");
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + PATIENCE;
     while request(&cluster, "GET", "/v1/leaders/billing", None, "").await.0 != 404 {
         assert!(Instant::now() < deadline, "the member does not read its registry");
     }
@@ -69,7 +67,7 @@ async fn dns_and_http_follow_the_leader() {
     let (cluster, client, dns) = start().await;
     let get = async |path: &str| request(&cluster, "GET", &format!("/v1/leaders/{path}"), None, "").await;
     let name = "Billing.LEADER.oarlock.";
-    let session = client.session().timeout(TIMEOUT).open().await.expect("a session");
+    let session = client.session().timeout(NEVER).open().await.expect("a session");
     let leadership = session.election("billing").campaign("127.0.0.7:80").await.expect("it is vacant");
     let (status, found) = get("billing?consistency=linearizable").await;
     assert_eq!(status, 200, "{found}");
@@ -108,11 +106,11 @@ async fn dns_and_http_follow_the_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_without_a_majority_names_no_leader_and_claims_no_small_age() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let client = Client::connect(cluster.endpoints()).await.expect("the cluster is ready");
-    let session = client.session().timeout(TIMEOUT).open().await.expect("a session");
+    let session = client.session().timeout(NEVER).open().await.expect("a session");
     let _leadership = session.election("billing").campaign("127.0.0.7:80").await.expect("it is vacant");
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + PATIENCE;
     while request(&cluster, "GET", "/v1/leaders/billing", None, "").await.0 != 200 {
         assert!(Instant::now() < deadline, "the member does not find the leader");
     }
@@ -126,7 +124,7 @@ async fn a_member_without_a_majority_names_no_leader_and_claims_no_small_age() {
     cluster.members[0].kill();
     cluster.members[0].start();
     while !cluster.members[0].http_get("/v1/services/web").await.is_some_and(|got| got.contains("age_ms")) {
-        assert!(Instant::now() < deadline + TIMEOUT, "the member does not answer");
+        assert!(Instant::now() < deadline + PATIENCE, "the member does not answer");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     assert_eq!(request(&cluster, "GET", "/v1/services/web", None, "").await.1["age_ms"], i32::MAX);
@@ -136,7 +134,7 @@ async fn a_member_without_a_majority_names_no_leader_and_claims_no_small_age() {
 async fn a_leader_needs_permission_for_its_service_or_its_election() {
     let (cluster, client, dns) = start().await;
     let oarlock = Oarlock::new(&cluster.endpoints());
-    let session = client.session().timeout(TIMEOUT * 2).open().await.expect("a session");
+    let session = client.session().timeout(NEVER).open().await.expect("a session");
     let _leadership = session.election("billing").campaign("127.0.0.7:80").await.expect("it is vacant");
     let password = cluster.directory().join("password");
     std::fs::write(&password, "a-long-password").expect("written");

@@ -2,13 +2,11 @@
 //! when the hold is lost.
 
 use nix::sys::signal::Signal;
-use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking, send_signal};
+use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, eventually_blocking, send_signal};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 const USAGE: i32 = 2;
 const NOT_FOUND: i32 = 3;
@@ -74,14 +72,12 @@ async fn a_lock_goes_with_its_command() {
     assert!(oarlock.text(&["lock", "run", "ls", "--", "echo", "named like a verb"]).contains("named"));
 
     let mut holder =
-        Running::start(&oarlock, &["lock", "a", "b", "--metadata", "first", "--", "sleep", "60"]);
-    eventually_blocking(PATIENCE, "both are held", || {
-        holders(&oarlock, "a") == 1 && holders(&oarlock, "b") == 1
-    });
+        Running::start(&oarlock, &["lock", "a", "b", "--metadata", "first", "--", "sleep", "3600"]);
+    eventually_blocking("both are held", || holders(&oarlock, "a") == 1 && holders(&oarlock, "b") == 1);
     assert!(oarlock.fails(CONDITION, &["lock", "--try", "b", "--", "true"]).contains("first"));
     assert!(oarlock.fails(CONDITION, &["lock", "--wait", "100ms", "b", "--", "true"]).contains("100ms"));
-    let mut waiter = Running::start(&oarlock, &["lock", "b", "--metadata", "second", "--", "sleep", "60"]);
-    eventually_blocking(PATIENCE, "one waits", || oarlock.text(&["lock", "why", "b"]).contains("second"));
+    let mut waiter = Running::start(&oarlock, &["lock", "b", "--metadata", "second", "--", "sleep", "3600"]);
+    eventually_blocking("one waits", || oarlock.text(&["lock", "why", "b"]).contains("second"));
     let notice = waiter.messages().next().unwrap_or_default();
     assert!(notice.starts_with("waiting for b, which is held by first (claim "), "{notice}");
     let table = oarlock.text(&["lock", "ls"]);
@@ -95,7 +91,7 @@ async fn a_lock_goes_with_its_command() {
     assert!(oarlock.text(&["lock", "ask", "b"]).starts_with("asked"));
     assert!(messages.any(|line| line.ends_with(" asks you to release b")));
     holder.signal(Signal::SIGTERM);
-    eventually_blocking(PATIENCE, "the next holds", || {
+    eventually_blocking("the next holds", || {
         oarlock.json(&["lock", "why", "b"])["holders"][0]["metadata"] == "second"
     });
     drop(waiter);
@@ -105,8 +101,8 @@ async fn a_lock_goes_with_its_command() {
 async fn a_command_whose_lock_is_revoked_is_stopped() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
-    let mut holder = Running::start(&oarlock, &["lock", "a", "--", "sleep", "60"]);
-    eventually_blocking(PATIENCE, "it is held", || holders(&oarlock, "a") == 1);
+    let mut holder = Running::start(&oarlock, &["lock", "a", "--", "sleep", "3600"]);
+    eventually_blocking("it is held", || holders(&oarlock, "a") == 1);
     let claim = oarlock.json(&["lock", "ls"])["claims"][0].as_str().expect("a claim").to_owned();
     assert!(oarlock.fails(USAGE, &["lock", "revoke", "a", "nonsense"]).contains("SESSION/REQUEST"));
     assert!(oarlock.fails(REFUSED, &["lock", "revoke", "a", "1/1"]).contains("neither waits"));
@@ -120,8 +116,8 @@ async fn a_command_whose_lock_is_revoked_is_stopped() {
 async fn semaphores_and_bad_input() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
-    let two = Running::start(&oarlock, &["semaphore", "s", "3", "--weight", "2", "--", "sleep", "60"]);
-    eventually_blocking(PATIENCE, "two are taken", || {
+    let two = Running::start(&oarlock, &["semaphore", "s", "3", "--weight", "2", "--", "sleep", "3600"]);
+    eventually_blocking("two are taken", || {
         oarlock.json_lines(&["lock", "ls", "s"]).first().is_some_and(|s| s["used"] == 2)
     });
     assert!(oarlock.fails(CONDITION, &["semaphore", "s", "3", "--weight", "2", "--try"]).contains("held by"));
@@ -142,17 +138,13 @@ async fn elections() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     assert!(oarlock.fails(NOT_FOUND, &["elect", "leader", "e"]).contains("nobody"));
-    let first = Running::start(&oarlock, &["elect", "run", "e", "one", "--", "sleep", "60"]);
-    eventually_blocking(PATIENCE, "one leads", || {
-        oarlock.run(&["elect", "leader", "e"]).out.starts_with("one\t")
-    });
-    let second = Running::start(&oarlock, &["elect", "run", "e", "two", "--", "sleep", "60"]);
-    eventually_blocking(PATIENCE, "two stands", || oarlock.json_lines(&["elect", "ls", "e"]).len() == 2);
+    let first = Running::start(&oarlock, &["elect", "run", "e", "one", "--", "sleep", "3600"]);
+    eventually_blocking("one leads", || oarlock.run(&["elect", "leader", "e"]).out.starts_with("one\t"));
+    let second = Running::start(&oarlock, &["elect", "run", "e", "two", "--", "sleep", "3600"]);
+    eventually_blocking("two stands", || oarlock.json_lines(&["elect", "ls", "e"]).len() == 2);
     let before = oarlock.json(&["elect", "leader", "e"])["token"].as_u64();
     first.signal(Signal::SIGTERM);
-    eventually_blocking(PATIENCE, "two leads", || {
-        oarlock.run(&["elect", "leader", "e"]).out.starts_with("two\t")
-    });
+    eventually_blocking("two leads", || oarlock.run(&["elect", "leader", "e"]).out.starts_with("two\t"));
     assert!(oarlock.json(&["elect", "leader", "e"])["token"].as_u64() > before);
     let busy = oarlock.fails(CONDITION, &["elect", "run", "e", "three", "--try", "--", "true"]);
     assert!(busy.contains("two"), "{busy}");

@@ -5,8 +5,6 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
-
 fn once(oarlock: &Oarlock, words: &str, script: &str) -> (i32, String) {
     let words =
         Vec::from_iter(["once"].into_iter().chain(words.split(' ')).chain(["--", "sh", "-c", script]));
@@ -24,9 +22,9 @@ fn page(cluster: &Cluster, path: &str) -> String {
 fn expect_finding(cluster: &Cluster, code: &str, text: &str) {
     let oarlock = Oarlock::new(&cluster.endpoints());
     let is_found = |line: &str| line.contains(code) && line.contains(text);
-    eventually_blocking(PATIENCE, text, || oarlock.run(&["doctor"]).out.lines().any(is_found));
+    eventually_blocking(text, || oarlock.run(&["doctor"]).out.lines().any(is_found));
     let metric = format!("oarlock_findings{{code=\"{code}\"");
-    eventually_blocking(PATIENCE, &metric, || page(cluster, "/metrics").contains(&metric));
+    eventually_blocking(&metric, || page(cluster, "/metrics").contains(&metric));
     let state = code.trim_start_matches("job-");
     assert!(
         page(cluster, "/console/work").contains(&format!("{state}<")),
@@ -61,7 +59,7 @@ async fn every_problem_of_a_job_shows_until_its_next_success() {
 
     drop(hanging.stdin.take());
     assert!(hanging.wait().expect("a child").success());
-    eventually_blocking(PATIENCE, "all is well", || !oarlock.run(&["doctor"]).out.contains("job-"));
+    eventually_blocking("all is well", || !oarlock.run(&["doctor"]).out.contains("job-"));
     oarlock.fails(3, &["get", "/oarlock/jobs/app/b"]);
 }
 
@@ -74,12 +72,10 @@ async fn a_job_that_no_longer_runs_is_overdue_but_holds_up_no_restart() {
     // Before the next run is due, doctor may still report that this one has taken too long.
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     expect_finding(&cluster, "job-overdue", "The job app/b should have succeeded");
-    eventually_blocking(PATIENCE, "a member may restart", || {
-        oarlock.run(&["doctor", "--before-restart"]).code == 0
-    });
+    eventually_blocking("a member may restart", || oarlock.run(&["doctor", "--before-restart"]).code == 0);
 
     assert_eq!(once(&oarlock, "app/b/2 --expect-every 1h", "true").0, 0);
-    eventually_blocking(PATIENCE, "all is well", || !oarlock.run(&["doctor"]).out.contains("job-"));
+    eventually_blocking("all is well", || !oarlock.run(&["doctor"]).out.contains("job-"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,6 +102,6 @@ async fn a_user_with_only_its_own_jobs_removes_their_old_records() {
 
     once(&oarlock, "private/1 --user root:secret", "false");
     let diagnosis = || oarlock.run(&["doctor", "--user", "app:secret"]).out;
-    eventually_blocking(PATIENCE, "an operator sees it", || diagnosis().contains("job-failing"));
+    eventually_blocking("an operator sees it", || diagnosis().contains("job-failing"));
     assert!(!diagnosis().contains("private"), "{}", diagnosis());
 }

@@ -1,13 +1,11 @@
 //! Tests `oarlock plan`: its archives start a member with TLS, and its settings let `oarlock` reach that member.
 
-use oarlock_test_cluster::{CommandOutput, Oarlock, ServerProcess, binary, free_ports};
+use oarlock_test_cluster::{CommandOutput, Oarlock, PATIENCE, ServerProcess, binary, free_ports};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs `oarlock` in `home`, as a user whose home directory that is and who has set no variable.
 fn run(home: &Path, arguments: &[&str]) -> CommandOutput {

@@ -1,12 +1,10 @@
 //! Tests that the errors of commands that only read speak neither of writes nor of permission to write.
 
 use oarlock_client::op;
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock};
-use std::time::Duration;
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, PATIENCE};
 
 const REFUSED: i32 = 5;
 const NOT_DONE: i32 = 6;
-const TIMEOUT: Duration = Duration::from_secs(60);
 const APP: &str = "--user=app:secret";
 
 /// Turns authentication on, with a user `app` who has the permissions of the role `application`.
@@ -30,9 +28,8 @@ fn as_app(line: &str) -> Vec<&str> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_application_is_advised_to_list_its_own_prefix() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
-    cluster.wait_risen(TIMEOUT).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
-    let client = oarlock_client::Client::builder().deadline(TIMEOUT).connect(cluster.endpoints()).await;
+    let client = oarlock_client::Client::builder().deadline(PATIENCE).connect(cluster.endpoints()).await;
     let puts = (0..300).map(|number| op::put(format!("/app/{number}"), "1"));
     let txn = puts.fold(client.expect("it listens").txn(), |txn, put| txn.then(put));
     let revision = txn.await.expect("it is written").revision;
@@ -58,7 +55,6 @@ async fn an_application_is_advised_to_list_its_own_prefix() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_without_an_answer_has_not_happened() {
     let cluster = Cluster::start(2, &["--bcrypt-cost=4"]).await;
-    cluster.wait_risen(TIMEOUT).await;
     add_application(&Oarlock::new(&cluster.endpoints()));
     cluster.members[1].pause();
 

@@ -6,8 +6,6 @@ use serde_json::Value;
 use std::process::Child;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(30);
-
 /// Exit codes from the documentation.
 const USAGE: i32 = 2;
 const NOT_FOUND: i32 = 3;
@@ -93,7 +91,7 @@ async fn killed_workers(oarlock: &Oarlock) {
     oarlock.text(&["queue", "put", "/k", "x"]);
     let sleeping = ["queue", "run", "/k", "--ttl", "1s", "--name", "doomed", "--", "sleep", "10"];
     let mut doomed = oarlock.start(&mut oarlock.command(&sleeping));
-    eventually(PATIENCE, "it is claimed", async || claimed()["worker"] == "doomed").await;
+    eventually("it is claimed", async || claimed()["worker"] == "doomed").await;
     doomed.kill().expect("it runs");
     doomed.wait().expect("it ends");
     let attempt = oarlock.text(&["queue", "run", "/k", "--", "sh", "-c", "echo $OARLOCK_ATTEMPT"]);
@@ -101,13 +99,13 @@ async fn killed_workers(oarlock: &Oarlock) {
 
     let item = oarlock.text(&["queue", "put", "/k", "x"]);
     let losing = oarlock.start(&mut oarlock.command(&["queue", "run", "/k", "--", "sleep", "10"]));
-    eventually(PATIENCE, "it is claimed", async || !claimed().is_null()).await;
+    eventually("it is claimed", async || !claimed().is_null()).await;
     assert!(oarlock.fails(NOT_FOUND, &["queue", "discard", "/k", &item]).contains("has claimed it"));
     oarlock.text(&["session", "close", claimed()["session"].as_str().expect("an id")]);
     let losing = ended(losing);
     assert_eq!(losing.code, SESSION_LOST, "{losing:?}");
     assert!(losing.err.contains("stopping the command"), "{losing:?}");
-    eventually(PATIENCE, "it is free", async || claimed().is_null()).await;
+    eventually("it is free", async || claimed().is_null()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -126,7 +124,7 @@ async fn barriers() {
     oarlock.fails(NOT_FOUND, &["barrier", "lift", "/b"]);
     let mut raised =
         oarlock.start(&mut oarlock.command(&["barrier", "raise", "/b", "--ttl", "1s", "--", "sleep", "10"]));
-    eventually(PATIENCE, "it is up", async || oarlock.run(&["get", "/b"]).code == 0).await;
+    eventually("it is up", async || oarlock.run(&["get", "/b"]).code == 0).await;
     raised.kill().expect("it runs");
     raised.wait().expect("it ends");
     assert_eq!(oarlock.text(&["barrier", "wait", "/b"]), "owner gone");
@@ -146,7 +144,7 @@ async fn double_barriers(oarlock: &Oarlock) {
     oarlock.fails(CONDITION, &["barrier", "enter", "/d", "--size", "2", "--for", "300ms", "--", "true"]);
     assert!(oarlock.fails(USAGE, &["barrier", "enter", "/d", "--size", "0"]).contains("at least 1"));
     let one = enter(&["--", "sh", "-c", "exit 5"]);
-    eventually(PATIENCE, "one waits", async || count() == 1).await;
+    eventually("one waits", async || count() == 1).await;
     assert!(oarlock.text(&["barrier", "ls", "/d"]).starts_with("waiting"));
     let two = enter(&["--", "sleep", "1"]);
     let begun = Instant::now();
@@ -163,11 +161,11 @@ async fn double_barriers(oarlock: &Oarlock) {
 
     // An operator removes a participant that hangs. A killed participant leaves when its session ends.
     let (hanging, mut killed) = (enter(&[]), enter(&["--", "sleep", "10"]));
-    eventually(PATIENCE, "both are inside", async || there()["generation"].is_u64()).await;
+    eventually("both are inside", async || there()["generation"].is_u64()).await;
     assert!(oarlock.text(&["barrier", "ls", "/d"]).contains("is inside"));
     killed.kill().expect("it runs");
     killed.wait().expect("it ends");
-    eventually(PATIENCE, "one is left", async || count() == 1).await;
+    eventually("one is left", async || count() == 1).await;
     let session = there()["participants"][0]["session"].as_str().expect("an id").to_owned();
     oarlock.fails(NOT_FOUND, &["barrier", "leave", "/d", "1"]);
     oarlock.json(&["barrier", "leave", "/d", &session]);

@@ -5,21 +5,18 @@ mod scope;
 use super::groups::Background;
 use super::output::on_terminal;
 use oarlock_client::{Client, op, prefix};
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, eventually_blocking};
+use oarlock_test_cluster::{Cluster, CommandOutput, NEVER, Oarlock, PATIENCE, eventually_blocking};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
-use std::time::Duration;
 
 const USAGE: i32 = 2;
 const NOT_FOUND: i32 = 3;
 const CONDITION: i32 = 4;
 const REFUSED: i32 = 5;
-const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Starts a member that records the times of changes.
 async fn start(flags: &[&str]) -> (Cluster, Oarlock, Client) {
     let cluster = Cluster::start(1, flags).await;
-    cluster.wait_risen(PATIENCE).await;
     let client = Client::builder().deadline(PATIENCE).connect(cluster.endpoints()).await.expect("it listens");
     let oarlock = Oarlock::new(&cluster.endpoints());
     (cluster, oarlock, client)
@@ -53,7 +50,7 @@ async fn a_prefix_goes_back_to_a_time_and_forward_again() {
     {
         client.put(key, &b"old\xfe"[..]).await.expect("it is written");
     }
-    let session = client.session().timeout(PATIENCE).open().await.expect("it opens");
+    let session = client.session().timeout(NEVER).open().await.expect("it opens");
     session.put_ephemeral("/shop/worker", "here").await.expect("it is written");
     let (before, (time, revision)) = (contents(&client, "/shop/").await, mark(&oarlock));
     oarlock.text(&["delete", "--prefix", "/shop"]);
@@ -219,7 +216,7 @@ async fn an_archive_has_what_the_cluster_has_compacted() {
 /// Makes a change, and waits until the archive has it.
 fn wait_until_archived(oarlock: &Oarlock, archive: &str) {
     let revision = oarlock.json(&["put", "/mark", ""])["revision"].as_u64();
-    eventually_blocking(PATIENCE, &format!("{archive} has revision {revision:?}"), || {
+    eventually_blocking(&format!("{archive} has revision {revision:?}"), || {
         let output = oarlock.run(&["archive", "status", archive, "--output", "json"]);
         let status: Value = serde_json::from_str(&output.out).unwrap_or_default();
         status["ranges"][0]["to"]["revision"].as_u64() >= revision

@@ -9,7 +9,6 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
 /// The verbs that run a command. `NAME` stands for a name that no other run has.
 const WRAPPERS: [&str; 10] = [
     "lock NAME",
@@ -57,7 +56,7 @@ impl WrappedScript {
     }
 
     fn wait_for(&self, file: &str, text: &str) {
-        eventually_blocking(PATIENCE, &format!("{file} has {text:?}"), || self.read(file).contains(text));
+        eventually_blocking(&format!("{file} has {text:?}"), || self.read(file).contains(text));
     }
 
     fn signal(&self, signal: Signal) {
@@ -70,9 +69,7 @@ impl WrappedScript {
 
     /// Waits for the wrapper's end, and returns its exit code as a shell shows it.
     fn code(&mut self) -> i32 {
-        eventually_blocking(PATIENCE, "the wrapper ends", || {
-            self.process.try_wait().expect("a child").is_some()
-        });
+        eventually_blocking("the wrapper ends", || self.process.try_wait().expect("a child").is_some());
         let status = self.process.wait().expect("a child");
         status.code().or(status.signal().map(|signal| 128 + signal)).expect("it has ended")
     }
@@ -146,7 +143,7 @@ async fn scripts_leave_the_same_files_and_exit_codes_as_under_flock() {
 
     for_each_wrapper(|oarlock, wrapper| {
         for (script, expected) in scripts.iter().zip(&expected) {
-            let mut ran = WrappedScript::start(oarlock, wrapper, "--grace 1m", script);
+            let mut ran = WrappedScript::start(oarlock, wrapper, "--grace 1h", script);
             assert_eq!(&(ran.code(), ran.read("out")), expected, "{script}");
         }
     })
@@ -205,7 +202,7 @@ async fn other_signals_stop_the_command_in_order() {
         // A worker that has given its item back, and a member that has handed its shards over, have succeeded.
         let code = if wrapper.starts_with("queue") || wrapper.starts_with("pool") { 0 } else { 9 };
         for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP, Signal::SIGUSR1] {
-            let mut running = WrappedScript::start(oarlock, wrapper, "--grace 1m", &script);
+            let mut running = WrappedScript::start(oarlock, wrapper, "--grace 1h", &script);
             running.wait_for("ready", "\n");
             running.signal(signal);
             let result = (running.code(), running.read("out"));
@@ -299,7 +296,7 @@ async fn jobs_wait_for_the_cluster_and_services_start_without_it() {
         assert_eq!((job.code(), job.read("out")), (0, "ran\n".to_owned()));
     }
     let is_registered = || oarlock.run(&["service", "resolve", "web"]).out.contains("127.0.0.1:80");
-    eventually_blocking(PATIENCE, "it is registered", is_registered);
+    eventually_blocking("it is registered", is_registered);
     service.let_finish();
     assert_eq!(service.code(), 0);
     assert!(!is_registered());
@@ -313,16 +310,16 @@ async fn a_full_pipe_keeps_no_command_alive() {
         let file = cluster.directory().join(name);
         let script = r#"trap '' TERM; yes >&2 & sleep 0.2; echo $$ >"$0"; sleep 600"#;
         let words =
-            ["lock", name, "--ttl", "5m", "--max-time", limit, "--grace", "1s", "--", "sh", "-c", script];
+            ["lock", name, "--ttl", "1h", "--max-time", limit, "--grace", "1s", "--", "sh", "-c", script];
         let mut unread = oarlock.start(oarlock.command(&words).arg(&file));
         let process = || fs::read_to_string(&file).unwrap_or_default().trim().to_owned();
-        eventually_blocking(PATIENCE, "it runs", || !process().is_empty());
+        eventually_blocking("it runs", || !process().is_empty());
 
         if name == "revoked" {
             let claim = oarlock.json(&["lock", "why", name])["holders"][0]["claim"].clone();
             oarlock.text(&["lock", "revoke", name, claim.as_str().expect("a claim")]);
         }
-        eventually_blocking(PATIENCE, name, || !Path::new("/proc").join(process()).exists());
+        eventually_blocking(name, || !Path::new("/proc").join(process()).exists());
         drop(unread.stderr.take());
         unread.wait().expect("a child");
     }

@@ -5,7 +5,7 @@ mod held;
 mod roles;
 mod sites;
 
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites, eventually};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE, TwoSites, eventually};
 use oarlock_tests::read;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Exit code of a member whose data must not be used.
 const UNTRUSTED: i32 = 4;
 
@@ -57,8 +56,7 @@ pub async fn acknowledge_before(witnesses: &[MemberProcess], members: &[MemberPr
         };
         let id = status.header.expect("always there").member_id;
         let remembers = |witness: &MemberProcess| remembered_index(witness, id) >= Some(status.applied_index);
-        eventually(PATIENCE, "the witnesses remember the write", async || witnesses.iter().all(remembers))
-            .await;
+        eventually("the witnesses remember the write", async || witnesses.iter().all(remembers)).await;
     }
 }
 
@@ -84,14 +82,14 @@ pub async fn assert_answers(member: &MemberProcess, value: &str) {
 
 /// Checks that a member with an empty directory exits before it takes part, and says what to do.
 async fn assert_is_refused(member: &mut MemberProcess) {
-    assert_eq!(member.wait_exit(PATIENCE).await, Some(1), "{}", member.last_words());
+    assert_eq!(member.wait_exit().await, Some(1), "{}", member.last_words());
     let message = member.log_since_start();
     assert!(message.contains("has taken part in the cluster before"), "{message}");
     assert!(message.contains(&format!("oarlock member replace {}", member.name())), "{message}");
 }
 
 async fn assert_stops(member: &mut MemberProcess, because: &str) {
-    assert_eq!(member.wait_exit(PATIENCE).await, Some(UNTRUSTED), "{}", member.last_words());
+    assert_eq!(member.wait_exit().await, Some(UNTRUSTED), "{}", member.last_words());
     let advice = format!("oarlock member replace {}", member.name());
     // Lines about connections may follow the message.
     let log = member.log();
@@ -100,10 +98,8 @@ async fn assert_stops(member: &mut MemberProcess, because: &str) {
 }
 
 async fn assert_has_write(member: &MemberProcess) {
-    eventually(PATIENCE, "the write is read", async || {
-        at(member).run(&["get", "/k"]).out.trim() == "acknowledged"
-    })
-    .await;
+    eventually("the write is read", async || at(member).run(&["get", "/k"]).out.trim() == "acknowledged")
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -112,7 +108,7 @@ async fn an_old_copy_of_a_follower_or_the_leader_stops_and_never_starts_again() 
         let mut cluster = Cluster::start(3, &[]).await;
         let copy = copy_directory(&mut cluster.members[0]);
         cluster.members[0].start();
-        cluster.wait_ready(PATIENCE).await;
+        cluster.wait_ready().await;
         cluster.lead(usize::from(!leads)).await;
         acknowledge(&cluster.members[0]).await;
         replace_directory(&mut cluster.members[0], Some(&copy));
@@ -132,7 +128,6 @@ async fn an_old_copy_of_a_follower_or_the_leader_stops_and_never_starts_again() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_emptied_founder_stops_when_it_meets_a_member_that_was_down() {
     let mut cluster = Cluster::start(3, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     cluster.members[2].kill();
     acknowledge(&cluster.members[0]).await;
     cluster.members[0].kill();
@@ -149,11 +144,10 @@ async fn an_emptied_founder_stops_when_it_meets_a_member_that_was_down() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_whose_history_the_others_have_abandoned_stops() {
     let mut cluster = Cluster::start(3, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     cluster.lead(0).await;
     let copy = copy_directory(&mut cluster.members[1]);
     cluster.members[1].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     cluster.members[2].kill();
     acknowledge(&cluster.members[0]).await;
     cluster.members[0].kill();
@@ -161,10 +155,8 @@ async fn a_member_whose_history_the_others_have_abandoned_stops() {
     forget_progress(&cluster.members[0]);
     replace_directory(&mut cluster.members[1], Some(&copy));
     cluster.members[1..].iter_mut().for_each(MemberProcess::start);
-    eventually(PATIENCE, "the others write", async || {
-        at(&cluster.members[2]).run(&["put", "/k", "newest"]).code == 0
-    })
-    .await;
+    eventually("the others write", async || at(&cluster.members[2]).run(&["put", "/k", "newest"]).code == 0)
+        .await;
     cluster.members[0].start();
     assert_stops(&mut cluster.members[0], "may have the only copy of acknowledged writes").await;
     assert_eq!(at(&cluster.members[2]).text(&["get", "/k"]).trim(), "newest");
@@ -186,13 +178,13 @@ async fn an_emptied_voter_waits_for_the_only_member_that_knows_it() {
     for (state, flags) in [("existing", &[][..]), ("new", &["--wait-for-all-members=true"])] {
         let mut cluster = Cluster::prepare(3, &[]);
         cluster.members[..2].iter_mut().for_each(MemberProcess::start);
-        eventually(PATIENCE, "two of three serve", async || {
+        eventually("two of three serve", async || {
             at(&cluster.members[1]).run(&["put", "/k", "old"]).code == 0
         })
         .await;
         cluster.members[0].kill();
         cluster.members[2].start();
-        eventually(PATIENCE, "the third has joined", async || {
+        eventually("the third has joined", async || {
             at(&cluster.members[2]).run(&["put", "/k", "acknowledged"]).code == 0
         })
         .await;
@@ -205,7 +197,7 @@ async fn an_emptied_voter_waits_for_the_only_member_that_knows_it() {
         cluster.members[2].start();
         cluster.members[2].wait_for_log("waiting for").await;
         cluster.members[1].start();
-        assert_eq!(cluster.members[2].wait_exit(PATIENCE).await, Some(1));
+        assert_eq!(cluster.members[2].wait_exit().await, Some(1));
         assert!(cluster.members[2].log_since_start().contains("has taken part in the cluster before"));
         assert_has_write(&cluster.members[0]).await;
     }
@@ -218,7 +210,7 @@ async fn a_leading_site_that_is_founded_again_stops_and_the_other_site_takes_ove
     replace_directory(&mut sites.members("a")[0], None);
     sites.restart("a");
     assert_stops(&mut sites.members("a")[0], "another data directory").await;
-    eventually(PATIENCE, "site b takes over", async || {
+    eventually("site b takes over", async || {
         sites.oarlock("b").run(&["site", "failover", "b", "--yes", "--pause", "0"]).code == 0
     })
     .await;
@@ -235,15 +227,13 @@ async fn a_damaged_file_of_the_log_is_reported_while_the_member_still_runs() {
     // The scrub begins ten seconds after a start.
     cluster.members[0].kill();
     cluster.members[0].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     let files =
         std::fs::read_dir(cluster.members[0].options.data_dir.join("member/log")).expect("it is there");
     let paths = files.map(|file| file.expect("it is listed").path());
     let oldest = paths.filter(|path| path.extension().is_some_and(|extension| extension == "log")).min();
     let segment = File::options().write(true).open(oldest.expect("there are files")).expect("it is there");
     segment.write_all_at(b"damage", 200).expect("it can be written");
-    eventually(PATIENCE, "the damage is reported", async || {
-        oarlock.run(&["doctor"]).out.contains("log is damaged")
-    })
-    .await;
+    eventually("the damage is reported", async || oarlock.run(&["doctor"]).out.contains("log is damaged"))
+        .await;
 }

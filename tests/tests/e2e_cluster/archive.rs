@@ -8,15 +8,15 @@ mod retention;
 use super::system::{has_mounts, on_disk};
 use futures::TryStreamExt;
 use oarlock_client::{Client, Credentials, prefix};
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, ServerProcess, eventually, free_ports};
+use oarlock_test_cluster::{
+    Cluster, CommandOutput, Oarlock, PATIENCE, ServerProcess, eventually, free_ports,
+};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(90);
 const ROOT: &str = "--user=root:root";
 
 type Keys = BTreeMap<String, String>;
@@ -46,7 +46,7 @@ impl TestArchive {
 
     async fn wait_until(&self, what: &str, is_done: impl Fn(&Self) -> bool) {
         let what = format!("{what}; see {}", self.process.log_path().display());
-        eventually(PATIENCE, &what, async || is_done(self)).await;
+        eventually(&what, async || is_done(self)).await;
     }
 
     /// The status; null before the first file.
@@ -95,7 +95,7 @@ impl TestArchive {
         let restored = self.restore(&cluster, target);
         assert_eq!(restored.code, 0, "{target:?}: {restored:?}");
         cluster.members[0].start();
-        cluster.wait_ready(PATIENCE).await;
+        cluster.wait_ready().await;
         let page = connect(&cluster, login).await.range(prefix("/")).all().await.expect("read");
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         (page.records.iter().map(|record| (text(&record.key), text(&record.value))).collect(), page.revision)
@@ -115,12 +115,6 @@ async fn connect(cluster: &Cluster, login: Option<Credentials>) -> Client {
     let builder = Client::builder().deadline(PATIENCE);
     let builder = login.into_iter().fold(builder, |builder, login| builder.credentials(login));
     builder.connect(cluster.endpoints()).await.expect("connected")
-}
-
-async fn started(members: usize, flags: &[&str]) -> Cluster {
-    let cluster = Cluster::start(members, flags).await;
-    cluster.wait_risen(PATIENCE).await;
-    cluster
 }
 
 /// Puts by their revision.
@@ -166,7 +160,7 @@ fn metric(address: &str, name: &str) -> f64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_chain_survives_a_killed_archiver_a_killed_member_and_a_new_member() {
-    let mut cluster = started(3, &[]).await;
+    let mut cluster = Cluster::start(3, &[]).await;
     let (mut archive, mut model) = (TestArchive::new(&cluster), PutModel::default());
     let client = connect(&cluster, None).await;
     archive.start(&[]);
@@ -209,7 +203,7 @@ async fn the_chain_survives_a_killed_archiver_a_killed_member_and_a_new_member()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_role_backup_archives_and_gets_no_key_of_tokens() {
-    let cluster = started(1, &["--bcrypt-cost=4"]).await;
+    let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
     let (mut archive, mut model) = (TestArchive::new(&cluster), PutModel::default());
     let oarlock = archive.oarlock.clone();
     for (name, role) in [("root", "root"), ("bert", "backup"), ("olga", "operator")] {
@@ -246,7 +240,7 @@ async fn the_role_backup_archives_and_gets_no_key_of_tokens() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_are_kept_for_an_absent_archiver_and_a_gap_is_named() {
-    let mut cluster = started(1, &["--snapshot-count=10", "--log-segment-bytes=1048576"]).await;
+    let mut cluster = Cluster::start(1, &["--snapshot-count=10", "--log-segment-bytes=1048576"]).await;
     let (mut archive, mut model) = (TestArchive::new(&cluster), PutModel::default());
     let client = connect(&cluster, None).await;
     let saved = cluster.directory().join("saved");
@@ -268,8 +262,8 @@ async fn entries_are_kept_for_an_absent_archiver_and_a_gap_is_named() {
     assert_eq!(archive.status()["gaps"], Value::Array(vec![]));
 
     archive.process.kill();
-    cluster.members[0].replace(None, PATIENCE).await;
-    cluster.wait_ready(PATIENCE).await;
+    cluster.members[0].replace(None).await;
+    cluster.wait_ready().await;
     fill_log(&archive.oarlock).await;
     let address = format!("127.0.0.1:{}", free_ports(1)[0]);
     let after = model.write(&client, 5).await;
@@ -289,7 +283,7 @@ async fn entries_are_kept_for_an_absent_archiver_and_a_gap_is_named() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_input_and_damage_get_a_sentence_and_leave_nothing() {
-    let cluster = started(1, &[]).await;
+    let cluster = Cluster::start(1, &[]).await;
     let (mut archive, mut model) = (TestArchive::new(&cluster), PutModel::default());
     let (oarlock, dir) = (archive.oarlock.clone(), archive.dir.clone());
     assert!(archive.refused(1, &["--revision", "1"]).contains(&dir));
@@ -320,7 +314,7 @@ async fn bad_input_and_damage_get_a_sentence_and_leave_nothing() {
     assert!(oarlock.fails(2, &["archive", "status", &elsewhere]).contains("not an archive"));
     assert!(oarlock.fails(2, &["snapshot", "check", &dir]).contains("oarlock archive check"));
 
-    let other_cluster = started(1, &[]).await;
+    let other_cluster = Cluster::start(1, &[]).await;
     let mut other = TestArchive::new(&other_cluster);
     assert!(other.oarlock.fails(2, &["archive", "run", "--to", &dir]).contains("a directory of its own"));
     other.start(&[]);
@@ -352,7 +346,7 @@ async fn a_full_disk_is_named_and_leaves_no_gap() {
     if !has_mounts() {
         return;
     }
-    let cluster = started(1, &[]).await;
+    let cluster = Cluster::start(1, &[]).await;
     let (mut archive, client) = (TestArchive::new(&cluster), connect(&cluster, None).await);
     let disk = PathBuf::from(&archive.dir);
     std::fs::create_dir(&disk).expect("created");
@@ -384,7 +378,7 @@ async fn a_full_disk_is_named_and_leaves_no_gap() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_archive_goes_on_after_a_failover_without_the_lost_tail() {
-    let mut cluster = started(1, &[]).await;
+    let mut cluster = Cluster::start(1, &[]).await;
     let client = connect(&cluster, None).await;
     let second = cluster.add_second_site(&client).await;
     let (mut archive, mut model) = (TestArchive::new(&cluster), PutModel::default());

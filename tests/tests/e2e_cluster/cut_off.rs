@@ -2,16 +2,14 @@
 
 use crate::identity::addresses::start_with_cut_off_member;
 use oarlock_proto::v1::{self, watch_client::WatchClient};
-use oarlock_test_cluster::{Cluster, Oarlock};
-use std::time::Duration;
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, Oarlock, PATIENCE};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const REFUSED: i32 = 5;
 const NOT_DONE: i32 = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_without_a_leader_ends_its_watches() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let create = v1::WatchCreate {
         watch_id: 1,
         range: Some(v1::KeyRange { key: "/k".into(), ..Default::default() }),
@@ -32,13 +30,12 @@ async fn a_member_without_a_leader_ends_its_watches() {
 #[ignore = "takes long"]
 async fn a_member_that_starts_without_a_majority_says_why_it_waits() {
     let mut cluster = Cluster::start(3, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     // Only with a later entry does the log record that the release level has risen, and with it the comparisons.
     let oarlock = Oarlock::new(&cluster.endpoints()[..1]);
     for arguments in [&["put", "/k", "1"][..], &["get", "/k"], &["put", "/k", "2"], &["get", "/k"]] {
         oarlock.retry(arguments).await;
     }
-    assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");
+    assert!(cluster.members[0].stop().await, "it stops when asked to");
     cluster.members[1..].iter_mut().for_each(|member| member.kill());
     cluster.members[0].start();
     cluster.members[0].wait_for_log("until a majority of the voters has confirmed its state").await;
@@ -65,7 +62,8 @@ async fn a_backup_comes_from_a_member_with_a_leader_or_has_a_warning() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_password_gives_the_status_and_a_backup_without_a_leader() {
     let mut cluster = Cluster::start(2, &["--bcrypt-cost=4"]).await;
-    cluster.wait_risen(PATIENCE).await;
+    // A follower notices the end of its leader at once.
+    cluster.lead(1).await;
     let oarlock = Oarlock::new(&cluster.endpoints()[..1]);
     oarlock.run_with(&["auth", "add", "root", "--role", "root", "--new-password-file", "-"], "secret");
     oarlock.text(&["auth", "enable"]);

@@ -1,16 +1,14 @@
 //! Tests that a flipped bit stays on its disk: it reaches no other member, no backup and no client.
 
 use crate::accidents::at;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually, previous, wait_for_value};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, Oarlock, eventually, wait_for_value};
 use oarlock_tests::{put, read};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-const TIMEOUT: Duration = Duration::from_secs(90);
 /// Small caches, so that reads reach the files.
 const FLAGS: [&str; 3] = ["--cache-bytes=1MiB", "--overlay-bytes=1MiB", "--log-segment-bytes=1MiB"];
 const KEYS: u64 = 48;
@@ -25,14 +23,7 @@ fn value_of(number: u64) -> Vec<u8> {
 
 async fn write(member: &MemberProcess, number: u64) {
     let value = value_of(number);
-    drop(
-        wait_for_value(
-            TIMEOUT,
-            async || put(member, &format!("/d/{number}"), &value, 0).await,
-            Result::is_ok,
-        )
-        .await,
-    );
+    drop(wait_for_value(async || put(member, &format!("/d/{number}"), &value, 0).await, Result::is_ok).await);
 }
 
 /// Writes all keys, and has them flushed into the tables of every member.
@@ -40,7 +31,7 @@ async fn fill(cluster: &Cluster) {
     for number in 0..KEYS {
         write(&cluster.members[0], number).await;
     }
-    cluster.wait_equal_digests(TIMEOUT).await;
+    cluster.wait_equal_digests().await;
     for member in &cluster.members {
         at(member).retry(&["snapshot", "save", &backup_path(member)]).await;
     }
@@ -125,7 +116,8 @@ fn forget_snapshots(member: &MemberProcess) {
 /// Flips one bit in a new cluster, and then does all that could spread it. Returns what became of the member.
 async fn flip_and_spread(seed: u64) -> String {
     let mut random = StdRng::seed_from_u64(seed);
-    let mut cluster = start_filled(3).await;
+    let mut cluster = Cluster::start(3, &[&FLAGS[..], &[DEFAULT_ELECTIONS]].concat()).await;
+    fill(&cluster).await;
     let role = ["leader", "follower"][random.random_range(0..2)];
     let victim = if role == "leader" { cluster.leader().await } else { cluster.follower().await };
     let folder = ["state", "state", "log"][random.random_range(0..3)];
@@ -159,8 +151,7 @@ async fn flip_and_spread(seed: u64) -> String {
         if position == victim && folder == "log" && !member.is_running() {
             continue;
         }
-        eventually(TIMEOUT, "the member is whole", async || reads_all(member).await && saves_backup(member))
-            .await;
+        eventually("the member is whole", async || reads_all(member).await && saves_backup(member)).await;
         assert!(position == victim || !member.log().contains("CRIT"), "{}", member.log());
     }
     write(&cluster.members[(victim + 1) % 3], 0).await;
@@ -178,10 +169,8 @@ async fn flip_and_spread(seed: u64) -> String {
 async fn restart(member: &mut MemberProcess) {
     member.kill();
     member.start();
-    let moment = Duration::from_millis(10);
-    let is_settled = async || member.is_ready().await || member.wait_exit(moment).await.is_some();
-    eventually(TIMEOUT, "the member serves or ends", is_settled).await;
-    if member.wait_exit(moment).await.is_some() {
+    eventually("the member serves or ends", async || member.is_ready().await || member.has_exited()).await;
+    if member.has_exited() {
         member.kill();
     }
 }
@@ -210,8 +199,7 @@ async fn a_damaged_leader_gives_no_backup_and_repairs_itself() {
     let new = cluster.join_learner("n4").await;
     cluster.members[leader].wait_for_log(REPAIRED).await;
     for member in [&cluster.members[leader], &cluster.members[new]] {
-        eventually(TIMEOUT, "the member is whole", async || reads_all(member).await && saves_backup(member))
-            .await;
+        eventually("the member is whole", async || reads_all(member).await && saves_backup(member)).await;
     }
     assert!(!cluster.members[new].log().contains("CRIT"));
 }
@@ -224,7 +212,7 @@ async fn scrubs_repeat_at_their_interval() {
         let metrics = cluster.members[0].http_get("/metrics").await.expect("served");
         metrics.lines().find_map(|line| line.strip_prefix("oarlock_scrubs_total ")?.parse::<u64>().ok())
     };
-    wait_for_value(TIMEOUT, scrubs, |count| *count >= Some(2)).await;
+    wait_for_value(scrubs, |count| *count >= Some(2)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -247,14 +235,14 @@ async fn damage_in_the_history_of_all_members_is_found_and_stops_none() {
         assert!(!saves_backup(member));
     }
     let names_n2 = |diagnosis: &String| diagnosis.contains("A table of n2's data is damaged");
-    wait_for_value(TIMEOUT, async || oarlock.run(&["doctor"]).out, names_n2).await;
+    wait_for_value(async || oarlock.run(&["doctor"]).out, names_n2).await;
 
     // Both a client and the removal of the history read the damaged block.
     assert_ne!(oarlock.run(&["--timeout=2s", "history", &format!("/d/{KEYS}")]).code, 0);
     cluster.compact(cluster.leader().await).await;
     for member in &cluster.members {
         write(member, 0).await;
-        eventually(TIMEOUT, "the current values are read", async || reads_all(member).await).await;
+        eventually("the current values are read", async || reads_all(member).await).await;
         assert!(!member.log().contains("starting again"), "{}", member.log());
     }
 }
@@ -269,7 +257,7 @@ async fn a_member_that_cannot_apply_an_entry_repairs_itself_at_once() {
         restart(&mut cluster.members[2]).await;
         write(&cluster.members[0], number).await;
         cluster.members[2].wait_for_log(REPAIRED).await;
-        eventually(TIMEOUT, "the member is whole", async || reads_all(&cluster.members[2]).await).await;
+        eventually("the member is whole", async || reads_all(&cluster.members[2]).await).await;
     }
 }
 
@@ -286,7 +274,7 @@ async fn a_leader_sends_a_snapshot_in_place_of_a_damaged_entry() {
     damage_value(&cluster.members[leader], "log", 7);
 
     cluster.members[2].start();
-    eventually(TIMEOUT, "the member catches up", async || reads_all(&cluster.members[2]).await).await;
+    eventually("the member catches up", async || reads_all(&cluster.members[2]).await).await;
     assert!(
         !cluster.members[leader].log().contains("stopping at once"),
         "{}",
@@ -322,15 +310,14 @@ async fn a_lone_member_that_cannot_apply_an_entry_gives_advice_and_can_be_stoppe
     drop(put(member, "/d/7", b"later", 0).await);
 
     let has_tried_twice = async || member.log().matches("no member has given intact tables").count() >= 2;
-    eventually(TIMEOUT, "each restart looks for intact tables", has_tried_twice).await;
-    assert!(member.stop(TIMEOUT).await);
+    eventually("each restart looks for intact tables", has_tried_twice).await;
+    assert!(member.stop().await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long"]
 async fn a_backup_with_users_comes_from_the_next_member_if_the_first_is_damaged() {
     let cluster = Cluster::start(3, &FLAGS).await;
-    cluster.wait_risen(TIMEOUT).await;
     write(&cluster.members[0], 7).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let password = cluster.directory().join("password");

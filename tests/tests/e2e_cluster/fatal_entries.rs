@@ -10,15 +10,17 @@ use oarlock_proto::etcd::etcdserverpb::request_op::Request;
 use oarlock_proto::etcd::etcdserverpb::{
     LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RequestOp, TxnRequest,
 };
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually, wait_for_value};
+use oarlock_test_cluster::{
+    Cluster, DEFAULT_ELECTIONS, MemberProcess, Oarlock, PATIENCE, eventually, wait_for_value,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
-const FLAGS: [&str; 3] = ["--memory-limit-bytes=16GiB", "--cache-bytes=1MiB", "--overlay-bytes=4MiB"];
+const FLAGS: [&str; 4] =
+    ["--memory-limit-bytes=16GiB", "--cache-bytes=1MiB", "--overlay-bytes=4MiB", DEFAULT_ELECTIONS];
 const LEASE: i64 = 7;
 const KEYS_PER_WRITE: usize = 100;
 const FATAL_KEYS: usize = 6_000;
@@ -42,7 +44,7 @@ async fn fill_lease(member: &MemberProcess, keys: usize, key_bytes: usize) {
         let txn =
             TxnRequest { success: (first..first + KEYS_PER_WRITE).map(put).collect(), ..Default::default() };
         let write = async || KvClient::new(channel.clone()).txn(txn.clone()).await;
-        drop(wait_for_value(TIMEOUT, write, Result::is_ok).await);
+        drop(wait_for_value(write, Result::is_ok).await);
     }
 }
 
@@ -62,15 +64,14 @@ fn resident_kib(member: &MemberProcess) -> u64 {
 /// Starts a cluster with the large lease in its tables, and the key `/earlier`. Also returns a limit in KiB.
 async fn start_with_large_lease(members: usize) -> (Cluster, u64) {
     let mut cluster = Cluster::start(members, &FLAGS).await;
-    cluster.wait_risen(TIMEOUT).await;
     fill_lease(&cluster.members[0], FATAL_KEYS, FATAL_KEY_BYTES).await;
     for member in &mut cluster.members {
         let backup = member.options.data_dir.with_extension("backup");
         at(member).retry(&["snapshot", "save", &backup.to_string_lossy()]).await;
-        member.replace(None, TIMEOUT).await;
+        member.replace(None).await;
     }
 
-    cluster.wait_ready(TIMEOUT).await;
+    cluster.wait_ready().await;
     at(&cluster.members[0]).retry(&["put", "/earlier", "kept"]).await;
     let limit_kib = cluster.members.iter().map(resident_kib).max().expect("there are members") + SPARE_KIB;
     (cluster, limit_kib)
@@ -78,7 +79,7 @@ async fn start_with_large_lease(members: usize) -> (Cluster, u64) {
 
 /// Kills and restarts members above the limit, until each has logged `text`.
 fn supervise(members: &mut [MemberProcess], limit_kib: u64, text: &str) {
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + PATIENCE;
     while let Some(late) = members.iter().find(|member| !member.log().contains(text)) {
         assert!(Instant::now() < deadline, "no {text:?} in {}", late.last_words());
         for member in members.iter_mut().filter(|member| resident_kib(member) > limit_kib) {
@@ -111,7 +112,7 @@ async fn restore_all(cluster: &mut Cluster, file: &Path) -> Oarlock {
         cluster.members.rotate_left(1);
     }
     cluster.members.iter_mut().for_each(MemberProcess::start);
-    cluster.wait_ready(TIMEOUT).await;
+    cluster.wait_ready().await;
     Oarlock::new(&cluster.endpoints())
 }
 
@@ -135,7 +136,6 @@ fn files_below(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_salvage_drops_the_named_entry_and_changes_no_file() {
     let mut cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(TIMEOUT).await;
     let file = cluster.directory().join("salvaged.oar");
     let member = &mut cluster.members[0];
     fill_lease(member, 300, 10).await;
@@ -178,7 +178,7 @@ async fn the_steps_of_the_manual_bring_back_a_cluster_that_one_entry_kills() {
     supervise(&mut cluster.members, limit_kib, HALTS);
 
     let doctor = async || oarlock.run(&["doctor"]).out;
-    let findings = wait_for_value(TIMEOUT, doctor, |text| text.contains("n1 keeps dying at entry ")).await;
+    let findings = wait_for_value(doctor, |text| text.contains("n1 keeps dying at entry ")).await;
     let (_, entry) = findings.split_once("n1 keeps dying at entry ").expect("it was found");
     let (index, commands) = entry.split_once(' ').expect("commands follow");
     assert!(commands.starts_with("(close_session"), "{findings}");
@@ -210,7 +210,7 @@ async fn a_member_with_less_memory_than_the_majority_returns_by_itself() {
     supervise(&mut cluster.members[2..], limit_kib, "has taken another one's state");
 
     at(&cluster.members[2]).retry(&["put", "/later", "1"]).await;
-    cluster.wait_equal_digests(TIMEOUT).await;
+    cluster.wait_equal_digests().await;
     assert!(!cluster.members[2].log().contains("damaged"));
 }
 
@@ -223,6 +223,6 @@ async fn a_halted_member_tries_again_by_itself() {
 
     let member = &cluster.members[0];
     member.wait_for_log("starting again to get past the entry").await;
-    eventually(TIMEOUT, "it serves", async || member.is_ready().await).await;
+    eventually("it serves", async || member.is_ready().await).await;
     assert_eq!(at(member).retry(&["ls", "/leased/", "--count"]).await, "0");
 }

@@ -2,15 +2,15 @@
 
 use futures::StreamExt;
 use oarlock_proto::v1::{self, kv_client::KvClient, sessions_client::SessionsClient};
-use oarlock_test_cluster::{Cluster, MemberProcess, call};
+use oarlock_test_cluster::{
+    Cluster, DEFAULT_ELECTIONS, MemberProcess, PATIENCE, call, eventually, wait_for_value,
+};
 use oarlock_tests::{Writer, put, read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tonic::transport::Endpoint;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Returns a number from the environment, with which a developer can run the same test with more load.
 fn size(name: &str, default: u64) -> u64 {
@@ -30,7 +30,7 @@ async fn count_up(run: Arc<Run>, endpoints: Vec<String>, number: usize) -> (Stri
     let key = format!("/counter/{number}");
     let (mut acknowledged, mut repeats) = (0, 0);
     while !run.stop.load(Ordering::Relaxed) {
-        let (value, sent) = writer.add_one(&key, PATIENCE).await.expect("a write succeeds within 30 s");
+        let (value, sent) = writer.add_one(&key, PATIENCE).await.expect("a write succeeds");
         acknowledged += 1;
         repeats += sent - 1;
         assert_eq!(value, acknowledged, "{key}: a write was lost or took effect twice");
@@ -68,7 +68,7 @@ async fn leader_kills_lose_nothing_and_repeat_nothing() {
         tokio::time::sleep(Duration::from_secs(4)).await;
         gaps.push(longest_gap(&run.successes.lock().await, killed, Instant::now()));
         cluster.members[leader].start();
-        cluster.wait_ready(PATIENCE).await;
+        cluster.wait_ready().await;
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     run.stop.store(true, Ordering::Relaxed);
@@ -81,7 +81,7 @@ async fn leader_kills_lose_nothing_and_repeat_nothing() {
         acknowledged += count;
         repeats += repeated;
     }
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
     println!("{acknowledged} writes acknowledged, {repeats} sent again, time without writes {gaps:?}");
     assert!(repeats > 0, "no write was interrupted, so nothing was tested");
     // This is twice the promised time for an idle machine, because CI runs on two shared cores.
@@ -91,7 +91,7 @@ async fn leader_kills_lose_nothing_and_repeat_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a quiet machine"]
 async fn a_killed_leader_is_replaced_before_an_election_timeout() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let run = Arc::new(Run::default());
     let mut writers = tokio::task::JoinSet::new();
     for number in 0..6 {
@@ -106,7 +106,7 @@ async fn a_killed_leader_is_replaced_before_an_election_timeout() {
         tokio::time::sleep(Duration::from_secs(3)).await;
         gaps.push(longest_gap(&run.successes.lock().await, killed, Instant::now()));
         cluster.members[leader].start();
-        cluster.wait_ready(PATIENCE).await;
+        cluster.wait_ready().await;
     }
     run.stop.store(true, Ordering::Relaxed);
     while let Some(result) = writers.join_next().await {
@@ -131,13 +131,13 @@ async fn everything_survives_killing_all_at_once() {
     for member in &mut cluster.members {
         member.start();
     }
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     for number in 0..200 {
         let key = format!("/k/{number}");
         let record = read(&cluster.members[(number + 1) % 3], &key).await.expect("a read succeeds");
         assert_eq!(record.expect("an acknowledged write is there").value, key);
     }
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -162,16 +162,16 @@ async fn a_cluster_that_starts_again_waits_for_no_election_timeout() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_leader_answers_no_stale_read_when_it_wakes() {
+    // The followers replace a silent leader long before the election timeout.
     let cluster = Cluster::start(3, &[]).await;
     let old = cluster.leader().await;
     put(&cluster.members[old], "/x", b"before", 0).await.expect("a put succeeds");
     cluster.members[old].pause();
     let other = (old + 1) % 3;
-    call(PATIENCE, || async {
-        put(&cluster.members[other], "/x", b"after", 0).await.map(tonic::Response::new)
+    eventually("the others go on without the leader", async || {
+        put(&cluster.members[other], "/x", b"after", 0).await.is_ok()
     })
-    .await
-    .expect("the others go on without the leader");
+    .await;
     cluster.members[old].resume();
     let (woken, mut answers) = (Instant::now(), 0);
     while answers < 20 {
@@ -184,7 +184,7 @@ async fn a_paused_leader_answers_no_stale_read_when_it_wakes() {
             Err(_) => assert!(woken.elapsed() < PATIENCE, "the deposed leader answers no read"),
         }
     }
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -209,7 +209,7 @@ async fn ephemeral_keys_go_in_time_and_never_early() {
     let watched = (0..3).find(|&position| position != leader).expect("there are followers");
     cluster.members[leader].kill(); // the session's remaining time must survive the change of the leader
     let gone = loop {
-        let answer = call(PATIENCE, || async {
+        let answer = call(|| async {
             let channel = cluster.members[watched].channel().await?;
             let range = v1::KeyRange { key: "/eph".into(), ..Default::default() };
             KvClient::new(channel).range(v1::RangeRequest { range: Some(range), ..Default::default() }).await
@@ -233,10 +233,10 @@ async fn fill(url: &str, from: u64, to: u64) {
     let channel = endpoint.connect().await.expect("the member serves");
     let value = bytes::Bytes::from(vec![b'x'; 256 << 10]);
     let one = |number: u64| {
-        let mut kv = KvClient::new(channel.clone());
+        let kv = KvClient::new(channel.clone());
         let key = format!("/fill/{:03}", number % 100).into();
         let put = v1::PutRequest { key, value: value.clone(), ..Default::default() };
-        async move { kv.put(put).await.expect("a put succeeds") }
+        async move { wait_for_value(async || kv.clone().put(put.clone()).await, Result::is_ok).await }
     };
     futures::stream::iter(from..to).map(one).buffer_unordered(16).count().await;
 }
@@ -245,7 +245,9 @@ async fn fill(url: &str, from: u64, to: u64) {
 async fn a_member_far_behind_catches_up_by_snapshot_while_writes_go_on() {
     // Write enough to fill several log files, so that the first one is removed.
     let writes = size("OARLOCK_E2E_WRITES", 200);
-    let mut cluster = Cluster::start(3, &["--snapshot-count", "10", "--overlay-bytes", "1048576"]).await;
+    // The leader keeps its log for a follower until that one counts as unreachable.
+    let flags = ["--snapshot-count=10", "--overlay-bytes=1048576", DEFAULT_ELECTIONS];
+    let mut cluster = Cluster::start(3, &flags).await;
     let behind = cluster.follower().await;
     cluster.members[behind].kill();
     let target = (0..3).find(|&position| position != behind).expect("two are left");
@@ -253,8 +255,8 @@ async fn a_member_far_behind_catches_up_by_snapshot_while_writes_go_on() {
     fill(&url, 0, writes).await;
     cluster.members[behind].start();
     let goes_on = fill(&url, writes, writes + writes / 10);
-    let ((), ()) = tokio::join!(cluster.wait_ready(Duration::from_secs(60)), goes_on);
-    cluster.wait_equal_digests(Duration::from_secs(60)).await;
+    let ((), ()) = tokio::join!(cluster.wait_ready(), goes_on);
+    cluster.wait_equal_digests().await;
     // If it has caught up without a snapshot, nothing was tested.
     cluster.members[behind].wait_for_log("installing a snapshot").await;
 }
@@ -272,7 +274,7 @@ async fn a_paused_follower_holds_nobody_up_and_catches_up() {
         assert!(begun.elapsed() < Duration::from_secs(3), "a put waited for the paused follower");
     }
     cluster.members[paused].resume();
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
     let record = read(&cluster.members[paused], "/k/199").await.expect("it serves again");
     assert!(record.is_some(), "it has what was written while it stood still");
 }

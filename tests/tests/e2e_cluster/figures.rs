@@ -9,9 +9,6 @@ use oarlock_proto::etcd::etcdserverpb::kv_client::KvClient;
 use oarlock_test_cluster::{Cluster, MemberProcess, wait_for_value};
 use oarlock_tests::EtcdWatch;
 use std::collections::BTreeMap;
-use std::time::Duration;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A sample of a metric in `/metrics`.
 #[derive(Debug)]
@@ -58,7 +55,7 @@ async fn wait_for_metric(
     holds: impl Fn(f64) -> bool,
 ) {
     let read = async || (name, sum(member, name, labels).await);
-    wait_for_value(PATIENCE, read, |(_, value)| holds(*value)).await;
+    wait_for_value(read, |(_, value)| holds(*value)).await;
 }
 
 async fn put(member: &MemberProcess) -> Result<(), tonic::Status> {
@@ -166,14 +163,12 @@ async fn what_goes_wrong_moves_what_alerts_read() {
     // Alert etcdHighNumberOfLeaderChanges
     let changes = "etcd_server_leader_changes_seen_total";
     let before = sum(&cluster.members[last], changes, &[]).await;
-    // On a loaded machine, the last member may have taken over already.
-    cluster.lead(leader).await;
     cluster.lead(last).await;
     wait_for_metric(&cluster.members[last], changes, &[], |count| count > before).await;
 
     // Alerts etcdNoLeader, etcdHighNumberOfFailedProposals, etcdHighNumberOfFailedGRPCRequests, etcdGRPCRequestsSlow
-    cluster.members[leader].kill();
-    let member = &cluster.members[last];
+    cluster.members[last].kill();
+    let member = &cluster.members[leader];
     wait_for_metric(member, "etcd_server_has_leader", &[], |has| has == 0.0).await;
     let failed = sum(member, "etcd_server_proposals_failed_total", &[]).await;
     let refused = put(member).await.expect_err("nobody leads");

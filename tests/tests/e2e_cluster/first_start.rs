@@ -1,12 +1,10 @@
 //! Tests what a member does before its first start: checking its settings, and deciding whether it may found a cluster.
 
-use oarlock_test_cluster::{Certificates, Cluster, CommandOutput, MemberProcess, Oarlock, binary};
+use oarlock_test_cluster::{Certificates, Cluster, CommandOutput, MemberProcess, Oarlock, PATIENCE, binary};
 use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 fn check(settings: &Path, text: &str) -> CommandOutput {
     std::fs::write(settings, text).expect("written");
@@ -49,7 +47,7 @@ async fn a_member_does_not_start_in_the_directory_of_etcd() {
     let data = member.options.data_dir.clone();
     std::fs::create_dir_all(data.join("member/snap")).expect("made");
     member.start();
-    assert_eq!(member.wait_exit(PATIENCE).await, Some(1), "{}", member.last_words());
+    assert_eq!(member.wait_exit().await, Some(1), "{}", member.last_words());
     assert!(member.log().contains("from-etcd.md"), "{}", member.last_words());
     assert_eq!(std::fs::read_dir(data.join("member")).expect("it is there").count(), 1);
 }
@@ -63,14 +61,14 @@ async fn members_that_lost_their_disks_found_no_second_cluster_and_return_by_inv
         member.options.flags = vec![format!("--join-token-file={}", invitation(member).display())];
         member.start();
     }
-    cluster.wait_ready(PATIENCE).await;
-    cluster.wait_risen(PATIENCE).await;
+    cluster.wait_ready().await;
+    cluster.wait_risen().await;
     Oarlock::new(&cluster.endpoints()).text(&["put", "/k", "first cluster"]);
     // Every member's state must know that the others have started.
     for member in &cluster.members {
         member.wait_for_log("published").await;
     }
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
 
     cluster.members.iter_mut().for_each(MemberProcess::kill);
     let kept = cluster.directory().join("kept");
@@ -82,7 +80,7 @@ async fn members_that_lost_their_disks_found_no_second_cluster_and_return_by_inv
     }
     cluster.members[2].start();
     for member in &mut cluster.members[..2] {
-        assert_eq!(member.wait_exit(PATIENCE).await, Some(1), "{}", member.last_words());
+        assert_eq!(member.wait_exit().await, Some(1), "{}", member.last_words());
         assert!(member.log().contains("oarlock member replace"), "{}", member.last_words());
     }
 
@@ -101,7 +99,7 @@ async fn members_that_lost_their_disks_found_no_second_cluster_and_return_by_inv
     };
     std::fs::write(invitation(&cluster.members[0]), token).expect("written");
     cluster.members[0].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     assert_eq!(Oarlock::new(&cluster.endpoints()[..1]).text(&["get", "/k"]), "first cluster");
 }
 
@@ -110,11 +108,11 @@ async fn members_that_lost_their_disks_found_no_second_cluster_and_return_by_inv
 async fn a_member_without_its_data_is_refused_however_it_starts() {
     let mut cluster = Cluster::start(3, &[]).await;
     cluster.members[2].wait_for_log("published").await;
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
     cluster.members.iter_mut().for_each(MemberProcess::kill);
     std::fs::remove_dir_all(&cluster.members[2].options.data_dir).expect("the disk is lost");
     cluster.members[..2].iter_mut().for_each(MemberProcess::start);
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
 
     let join = cluster.members[0].client_url();
     let lost = &mut cluster.members[2];
@@ -133,7 +131,7 @@ async fn a_member_without_its_data_is_refused_however_it_starts() {
             joining.stderr(File::options().append(true).open(&log).expect("the log exists"));
             joining
         });
-        assert_eq!(lost.wait_exit(PATIENCE).await, Some(1), "{way}: {}", lost.last_words());
+        assert_eq!(lost.wait_exit().await, Some(1), "{way}: {}", lost.last_words());
         assert!(lost.log_since_start().contains("cannot be reused"), "{way}: {}", lost.last_words());
     }
 }

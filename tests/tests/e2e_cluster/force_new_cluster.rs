@@ -4,9 +4,6 @@
 use oarlock_client::Client;
 use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually, free_ports};
 use oarlock_tests::{DIGEST_EVERY, put, read};
-use std::time::Duration;
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn applied(member: &MemberProcess) -> u64 {
     member.status().await.expect("it answers").applied_index
@@ -28,7 +25,7 @@ async fn write_until(client: &Client, member: &MemberProcess, index: u64) {
 /// Adds a member, and waits until the first member lists it as a voter.
 async fn add_voter(cluster: &mut Cluster, name: &str) {
     cluster.join(name).await;
-    eventually(PATIENCE, "the learner is promoted", async || {
+    eventually("the learner is promoted", async || {
         !cluster.list_members(0).await.iter().any(|member| member.learner)
     })
     .await;
@@ -39,7 +36,7 @@ async fn go_on_alone(cluster: &mut Cluster, left: usize) {
     cluster.members.iter_mut().for_each(MemberProcess::kill);
     cluster.members[left].options.flags = vec!["--force-new-cluster".into()];
     cluster.members[left].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     let member = &cluster.members[left];
     member.wait_for_log("goes on alone").await;
     assert!(read(member, "/last").await.expect("it serves").is_some());
@@ -85,12 +82,12 @@ async fn a_learner_goes_on_when_all_voters_are_lost() {
     options.initial_state = "existing".into();
     cluster.members.push(MemberProcess::new(options));
     cluster.members[1].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     put(&cluster.members[0], "/last", b"1", 0).await.expect("written");
     assert!(read(&cluster.members[1], "/last").await.expect("the learner serves").is_some());
     assert!(cluster.list_members(1).await.iter().any(|member| member.learner));
     // No write waits for a learner's disk, so only an orderly stop makes sure that its log has the key.
-    assert!(cluster.members[1].stop(PATIENCE).await);
+    assert!(cluster.members[1].stop().await);
     go_on_alone(&mut cluster, 1).await;
 }
 
@@ -100,12 +97,12 @@ async fn an_old_majority_that_returns_waits() {
     let leader = cluster.leader().await;
     cluster.members.swap(0, leader);
     put(&cluster.members[0], "/last", b"1", 0).await.expect("written");
-    assert!(cluster.members[0].stop(PATIENCE).await);
+    assert!(cluster.members[0].stop().await);
     go_on_alone(&mut cluster, 0).await;
     // The member must remember the first cluster after a second recovery, too.
     cluster.members[0].options.flags.clear();
-    cluster.members[0].replace(None, PATIENCE).await;
-    cluster.wait_ready(PATIENCE).await;
+    cluster.members[0].replace(None).await;
+    cluster.wait_ready().await;
     add_voter(&mut cluster, "n4").await;
     put(&cluster.members[0], "/last", b"2", 0).await.expect("written");
     go_on_alone(&mut cluster, 0).await;

@@ -8,9 +8,7 @@ use std::fs::File;
 use std::io::{ErrorKind, Read};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Size of each disk. A member reserves half of it.
 const DISK_MIB: u32 = 48;
 
@@ -33,7 +31,7 @@ impl LastingDisk {
         holder.start(command, |mut command| command.spawn()).expect("unshare runs");
         let process = format!("/proc/{}", holder.id().expect("it runs"));
         let program = || std::fs::read_to_string(format!("{process}/comm")).unwrap_or_default();
-        eventually(PATIENCE, "the disk is mounted", async || program() == "sleep\n").await;
+        eventually("the disk is mounted", async || program() == "sleep\n").await;
         Self { holder, filler: format!("{process}/root{}/filler", mount_point.display()).into() }
     }
 
@@ -70,7 +68,7 @@ async fn restart_on_full_disks(free_mib: u64) -> (Cluster, Vec<LastingDisk>) {
         disk.start(member);
         disks.push(disk);
     }
-    cluster.wait_risen(PATIENCE).await;
+    cluster.wait_risen().await;
     for key in ["/k", "/old"] {
         Oarlock::new(&cluster.endpoints()).retry(&["put", key, "kept"]).await;
     }
@@ -89,15 +87,14 @@ async fn members_that_start_below_their_reserve_refuse_puts_and_accept_deletes()
         return;
     }
     let (cluster, disks) = restart_on_full_disks(12).await;
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let put = ["--timeout", "2s", "put", "/new", "1"];
-    eventually(PATIENCE, "puts are refused", async || oarlock.run(&put).err.contains("--reserve-disk-bytes"))
-        .await;
+    eventually("puts are refused", async || oarlock.run(&put).err.contains("--reserve-disk-bytes")).await;
     assert_eq!(oarlock.json(&["--timeout", "60s", "delete", "/old"])["deleted"], 1);
     oarlock.retry(&["compact"]).await;
     oarlock.fails(3, &["--timeout", "60s", "get", "/old"]);
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
     for (member, disk) in cluster.members.iter().zip(&disks) {
         assert_answers(member, "kept").await;
         std::fs::remove_file(&disk.filler).expect("it is there");
@@ -113,7 +110,7 @@ async fn members_without_any_free_space_say_so_and_lose_nothing() {
     }
     let (mut cluster, disks) = restart_on_full_disks(0).await;
     for member in &mut cluster.members {
-        assert_eq!(member.wait_exit(PATIENCE).await, Some(1), "{}", member.last_words());
+        assert_eq!(member.wait_exit().await, Some(1), "{}", member.last_words());
         assert!(member.log_since_start().contains("No space left"), "{}", member.last_words());
     }
     for (member, disk) in cluster.members.iter_mut().zip(&disks) {
@@ -134,11 +131,11 @@ async fn a_retention_that_does_not_fit_the_disk_is_shortened() {
     let mut cluster = Cluster::prepare(1, &["--auto-compaction-retention=24h", "--log-segment-bytes=1MiB"]);
     let disk = LastingDisk::mount(&mut cluster.members[0]).await;
     disk.start(&mut cluster.members[0]);
-    cluster.wait_risen(PATIENCE).await;
+    cluster.wait_risen().await;
 
     let member = &cluster.members[0];
     for _ in 0..260 {
-        eventually(PATIENCE, "there is room", async || put_noise(member, 0).await.is_ok()).await;
+        eventually("there is room", async || put_noise(member, 0).await.is_ok()).await;
     }
     let revision = compacted(member).await;
     assert!((1..160).contains(&revision), "compacted up to {revision}");

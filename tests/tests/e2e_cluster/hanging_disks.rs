@@ -4,9 +4,6 @@ use crate::accidents::{assert_answers, at};
 use oarlock_test_cluster::{Cluster, MemberProcess, wait_for_value};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Compiles the library that lets syncs hang, and returns its path. Unlike a FUSE disk, it needs no privileges.
 fn build_library(directory: &Path) -> PathBuf {
@@ -22,14 +19,12 @@ fn build_library(directory: &Path) -> PathBuf {
 async fn wait_for_response(member: &MemberProcess, path: &str, status: u16, words: &str) {
     let status_line = format!("HTTP/1.1 {status}");
     let get = async || member.http_get(path).await.unwrap_or_default();
-    wait_for_value(PATIENCE, get, |response| response.starts_with(&status_line) && response.contains(words))
-        .await;
+    wait_for_value(get, |response| response.starts_with(&status_line) && response.contains(words)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn probes_fail_while_no_write_can_be_committed() {
-    // With this timeout, a busy machine causes no election, which no follower could take part in.
-    let mut cluster = Cluster::prepare(3, &["--election-timeout=3000"]);
+    let mut cluster = Cluster::prepare(3, &[]);
     let directory = cluster.directory().to_owned();
     let library = build_library(&directory);
     cluster.members[0].start();
@@ -39,7 +34,7 @@ async fn probes_fail_while_no_write_can_be_committed() {
             command
         });
     }
-    cluster.wait_risen(PATIENCE).await;
+    cluster.wait_risen().await;
     cluster.lead(0).await;
     let oarlock = at(&cluster.members[0]);
     oarlock.retry(&["put", "/k", "before"]).await;

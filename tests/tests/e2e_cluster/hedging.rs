@@ -9,13 +9,12 @@ use futures::StreamExt;
 use futures::future::join_all;
 use oarlock_client::kv::Put;
 use oarlock_client::{Client, ClientBuilder, Session, WatchItem};
-use oarlock_test_cluster::{Cluster, TestProxy, eventually};
+use oarlock_test_cluster::{Cluster, PATIENCE, TestProxy, eventually};
 use std::time::{Duration, Instant};
 
 const LATE: Duration = Duration::from_millis(400);
 /// Time after which a member may count as silent.
 const SILENT: Duration = Duration::from_millis(600);
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Cluster with a proxy in front of each of its two followers.
 struct Scene {
@@ -90,7 +89,7 @@ async fn warm_session(client: &Client) -> Session {
 async fn calls_leave_a_slow_member_and_each_write_is_executed_once() {
     let scene = Scene::start().await;
     let mut added = 0;
-    eventually(PATIENCE, "all calls were answered before the slow member had them", async || {
+    eventually("all calls were answered before the slow member had them", async || {
         let client = scene.client(Client::builder()).await;
         let slow = scene.delay(&client, LATE, Duration::ZERO);
         // These are more calls than the budget permits to hedge.
@@ -110,7 +109,7 @@ async fn a_write_without_a_name_is_never_sent_twice() {
     let scene = Scene::start().await;
     let client = scene.client(Client::builder().remember_writes(None)).await;
     let mut added = 0;
-    eventually(PATIENCE, "reads have left the member while writes waited for it", async || {
+    eventually("reads have left the member while writes waited for it", async || {
         let slow = scene.delay(&client, Duration::ZERO, Duration::ZERO);
         // After a response, such a write is sent without asking first whether the member is alive.
         client.put("/alive", "").await.expect("it serves");
@@ -128,7 +127,7 @@ async fn a_write_without_a_name_is_never_sent_twice() {
 #[ignore = "needs a quiet machine"]
 async fn hedged_requests_can_be_turned_off() {
     let scene = Scene::start().await;
-    eventually(PATIENCE, "all calls have waited for the slow member", async || {
+    eventually("all calls have waited for the slow member", async || {
         let client = scene.client(Client::builder().hedge_requests(false)).await;
         let slow = scene.delay(&client, Duration::ZERO, LATE);
         let shortest = add_many(async || client.add("/count", 1).await).await;
@@ -145,7 +144,7 @@ async fn results_that_the_servers_do_not_remember_are_not_lost() {
     let scene = Scene::start().await;
     let large = vec![b'x'; 4096];
     scene.direct.put("/large", large.clone()).await.expect("it serves");
-    eventually(PATIENCE, "the previous value was returned although the member was left", async || {
+    eventually("the previous value was returned although the member was left", async || {
         let client = scene.client(Client::builder()).await;
         let session = warm_session(&client).await;
         let slow = scene.delay(&client, Duration::ZERO, LATE);
@@ -175,7 +174,7 @@ async fn results_that_the_servers_do_not_remember_are_not_lost() {
 async fn a_session_leaves_a_slow_member_by_itself_and_keeps_the_order_of_its_writes() {
     let scene = Scene::start().await;
     let mut added = 0;
-    eventually(PATIENCE, "all writes were answered before the slow member had them", async || {
+    eventually("all writes were answered before the slow member had them", async || {
         let client = scene.client(Client::builder()).await;
         let session = warm_session(&client).await;
         scene.delay(&client, LATE, Duration::ZERO);
@@ -197,7 +196,7 @@ async fn a_session_leaves_a_slow_member_by_itself_and_keeps_the_order_of_its_wri
 #[ignore = "needs a quiet machine"]
 async fn sessions_and_watches_follow_the_calls() {
     let scene = Scene::start().await;
-    eventually(PATIENCE, "a session and a watch were faster than the slow member", async || {
+    eventually("a session and a watch were faster than the slow member", async || {
         let client = scene.client(Client::builder()).await;
         // This session has too few operations to compare members itself.
         let session = client.session().timeout(PATIENCE).open().await.expect("it serves");

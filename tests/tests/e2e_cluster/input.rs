@@ -2,14 +2,12 @@
 
 use futures::StreamExt;
 use oarlock_proto::v1::{self, kv_client::KvClient, sessions_client::SessionsClient};
-use oarlock_test_cluster::{Cluster, binary};
+use oarlock_test_cluster::{Cluster, PATIENCE, binary};
 use oarlock_tests::{detail, put, read};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Code;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 async fn refused(cluster: &Cluster, request: v1::PutRequest) -> tonic::Status {
     let channel = cluster.members[0].channel().await.expect("the member serves");
@@ -183,7 +181,7 @@ async fn two_processes_cannot_share_a_data_directory() {
         options
     });
     second.start();
-    let code = second.wait_exit(PATIENCE).await.expect("the second process ends by itself");
+    let code = second.wait_exit().await.expect("the second process ends by itself");
     assert_ne!(code, 0);
     let log = second.log();
     assert!(log.contains("in use") || log.contains("lock"), "the log says why: {log}");
@@ -198,7 +196,7 @@ async fn a_directory_of_another_cluster_is_refused() {
     cluster.members[0].options.initial_cluster = other;
     cluster.members[0].options.name = "stranger".into();
     cluster.members[0].start();
-    let code = cluster.members[0].wait_exit(PATIENCE).await.expect("it ends by itself");
+    let code = cluster.members[0].wait_exit().await.expect("it ends by itself");
     assert_ne!(code, 0, "see {}", cluster.members[0].log_path().display());
 }
 

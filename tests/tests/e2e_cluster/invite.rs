@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
 use oarlock_proto::unstable::peer::JoinToken;
 use oarlock_test_cluster::{
-    Certificates, Cluster, CommandOutput, Oarlock, binary, eventually, free_ports, wait_for_line,
+    Certificates, Cluster, CommandOutput, Oarlock, PATIENCE, binary, eventually, free_ports, wait_for_line,
 };
 use prost::Message;
 use sha2::{Digest, Sha256};
@@ -13,8 +13,6 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A cluster of one member that issues invitations, and the command line of its operator.
 struct Host {
@@ -34,8 +32,6 @@ impl Host {
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
         let cluster = Cluster::start(1, &flags).await;
         let host = Self { cluster, certificates: Some(certificates) };
-        // Wait now, because reading the status requires a login later.
-        host.cluster.wait_risen(PATIENCE).await;
         let mut auth = AuthClient::new(host.cluster.members[0].channel().await.expect("it listens"));
         let root =
             pb::AuthUserAddRequest { name: "root".into(), password: "pw".into(), ..Default::default() };
@@ -47,9 +43,7 @@ impl Host {
     }
 
     async fn plain() -> Self {
-        let host = Self { cluster: Cluster::start(1, &[]).await, certificates: None };
-        host.cluster.wait_risen(PATIENCE).await;
-        host
+        Self { cluster: Cluster::start(1, &[]).await, certificates: None }
     }
 
     fn run(&self, arguments: &[&str]) -> CommandOutput {
@@ -84,7 +78,7 @@ impl Host {
     }
 
     async fn becomes_voter(&self, name: &str) {
-        eventually(PATIENCE, &format!("{name} is a voter"), async || {
+        eventually(&format!("{name} is a voter"), async || {
             self.member(name).is_some_and(|(kind, _)| kind == "voter")
         })
         .await;

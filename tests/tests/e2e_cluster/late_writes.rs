@@ -4,13 +4,10 @@ use oarlock_client::Client;
 use oarlock_test_cluster::{Cluster, TestProxy};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_arrives_after_its_name_was_forgotten_has_no_effect() {
     const LATE: Duration = Duration::from_secs(13);
     let cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let port = cluster.members[0].options.client_port;
     let proxies = [TestProxy::start(port).await, TestProxy::start(port).await];
     let builder = Client::builder().discover(false).remember_writes(Some(Duration::from_secs(1)));
@@ -31,7 +28,6 @@ async fn a_copy_that_arrives_after_its_name_was_forgotten_has_no_effect() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_waits_in_a_paused_member_is_unknown_whatever_the_others_say() {
     let mut cluster = Cluster::start(3, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let client = Client::builder()
         .deadline(Duration::from_secs(3))
         .connect(cluster.endpoints())

@@ -6,7 +6,6 @@ use serde_json::Value;
 use std::io::{BufRead, BufReader, Read};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Exit code of the command line for a refused order.
 const REFUSED: i32 = 5;
 
@@ -21,7 +20,7 @@ async fn wait_for_findings(oarlock: &Oarlock, expected: &[&str]) -> String {
         diagnosis.is_object().then(|| all.filter(is_about_sites).cloned().collect::<Vec<_>>())
     };
     let has_codes = |found: &Vec<Value>| found.iter().map(|finding| &finding["code"]).eq(expected);
-    let found = wait_for_value(PATIENCE, findings, |found| found.as_ref().is_some_and(has_codes)).await;
+    let found = wait_for_value(findings, |found| found.as_ref().is_some_and(has_codes)).await;
     found.iter().flatten().map(|finding| format!("{} {}", finding["says"], finding["do"])).collect()
 }
 
@@ -104,10 +103,7 @@ async fn doctor_sees_a_split_brain_although_the_old_site_answers_first() {
     let at_a = sites.oarlock("a");
     at_a.retry(&["put", "/lost", "1"]).await;
     let diagnose = async || at_a.run(&["--output", "json", "doctor"]).out;
-    wait_for_value(PATIENCE, diagnose, |text| {
-        text.contains("member-silent") && text.contains(r#""pending":[]"#)
-    })
-    .await;
+    wait_for_value(diagnose, |text| text.contains("member-silent") && text.contains(r#""pending":[]"#)).await;
 
     let far = TestProxy::start(sites.members("b")[0].options.client_port).await;
     far.delay(Duration::ZERO, Duration::from_millis(150));

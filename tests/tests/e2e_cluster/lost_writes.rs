@@ -2,11 +2,9 @@
 
 use oarlock_client::Client;
 use oarlock_client::site::Failover;
-use oarlock_test_cluster::{Cluster, Oarlock, wait_for_sites};
+use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, wait_for_sites};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs `site lost` without any member to ask, and returns the objects that it prints.
 fn lost(arguments: &[&str]) -> Vec<Value> {

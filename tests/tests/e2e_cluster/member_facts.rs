@@ -3,13 +3,11 @@
 use oarlock_proto::etcd::etcdserverpb as pb;
 use oarlock_proto::etcd::etcdserverpb::cluster_client::ClusterClient;
 use oarlock_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE, eventually};
 use oarlock_tests::put;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 use tonic::transport::Channel;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_asks_a_new_member_for_addresses_gets_its_own() {
@@ -26,8 +24,8 @@ async fn whoever_asks_a_new_member_for_addresses_gets_its_own() {
     };
     let urls: Vec<&String> = members.iter().flat_map(|member| &member.client_ur_ls).collect();
     assert!(urls.contains(&&node.client_url()), "{members:?}");
-    cluster.wait_ready(PATIENCE).await;
-    eventually(Duration::from_secs(5), "the others are known", async || {
+    cluster.wait_ready().await;
+    eventually("the others are known", async || {
         !cluster.list_members(1).await.iter().any(|member| member.client_urls.is_empty())
     })
     .await;
@@ -49,8 +47,8 @@ async fn a_member_that_returns_to_its_stored_address_is_listed_with_it() {
         cluster.members[0].kill();
         cluster.members[0].options.flags = vec!["--advertise-client-urls".to_owned(), url.clone()];
         cluster.members[0].start();
-        cluster.wait_ready(PATIENCE).await;
-        eventually(PATIENCE, &format!("the member is listed with {url}"), async || {
+        cluster.wait_ready().await;
+        eventually(&format!("the member is listed with {url}"), async || {
             cluster.list_members(0).await[0].client_urls == [url.as_str()]
         })
         .await;
@@ -68,9 +66,9 @@ async fn a_members_id_is_shown_in_one_way() {
     cluster.members[leader].kill();
     let next = cluster.leader().await;
     cluster.members[leader].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     cluster.join("n4").await;
-    assert!(cluster.members[next].stop(PATIENCE).await);
+    assert!(cluster.members[next].stop().await);
     let mut told: Vec<String> = cluster.members.iter().map(MemberProcess::log).collect();
     for arguments in
         [&["member", "ls"][..], &["status"], &["status", "-o", "json"], &["member", "ls", "-o", "json"]]

@@ -4,19 +4,17 @@ use oarlock_client::Client;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
 use oarlock_proto::v1::{self, cluster_client::ClusterClient};
 use oarlock_test_cluster::{
-    Cluster, MemberOptions, MemberProcess, Oarlock, call, eventually, free_ports, wait_for_value,
+    Cluster, MemberOptions, MemberProcess, Oarlock, PATIENCE, call, eventually, free_ports, wait_for_value,
 };
 use oarlock_tests::{put, read};
 use std::time::{Duration, Instant};
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_joins_becomes_a_voter_and_is_removed() {
     let mut cluster = Cluster::start(3, &[]).await;
     put(&cluster.members[0], "/before", b"1", 0).await.expect("a put succeeds");
     let fourth = cluster.join("n4").await;
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     let record = read(&cluster.members[fourth], "/before").await.expect("the new member serves reads");
     assert_eq!(record.expect("it has what was written before it joined").value, "1");
     let deadline = Instant::now() + PATIENCE;
@@ -29,14 +27,14 @@ async fn a_member_joins_becomes_a_voter_and_is_removed() {
         assert!(Instant::now() < deadline, "the learner was not promoted: {members:?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
-    call(PATIENCE, || async {
+    call(|| async {
         let channel = cluster.members[0].channel().await?;
         ClusterClient::new(channel).remove_member(v1::RemoveMemberRequest { id }).await
     })
     .await
     .expect("a member can be removed");
     assert_eq!(cluster.list_members(0).await.len(), 3);
-    let exit = cluster.members[fourth].wait_exit(PATIENCE).await;
+    let exit = cluster.members[fourth].wait_exit().await;
     assert!(exit.is_some(), "a removed member stops; see {}", cluster.members[fourth].log_path().display());
     cluster.members[fourth].kill();
     put(&cluster.members[1], "/after", b"2", 0).await.expect("the rest goes on");
@@ -60,7 +58,7 @@ async fn a_client_that_prefers_the_leader_follows_it() {
         client.put("/k", "v").await.expect("the leader serves");
     }
     assert_eq!(other.endpoint(), given, "others stay where they are");
-    // The other members regard the silent member as the leader until the election timeout.
+    // The other members regard the silent member as the leader until they have replaced it.
     cluster.members[follower].pause();
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -81,15 +79,15 @@ async fn the_leader_can_be_removed() {
     let id =
         cluster.members[leader].status().await.expect("it answers").header.expect("always there").member_id;
     let other = (leader + 1) % 3;
-    call(PATIENCE, || async {
+    call(|| async {
         let channel = cluster.members[other].channel().await?;
         ClusterClient::new(channel).remove_member(v1::RemoveMemberRequest { id }).await
     })
     .await
     .expect("the leader can be removed through another member");
-    assert!(cluster.members[leader].wait_exit(PATIENCE).await.is_some(), "a removed leader stops");
+    assert!(cluster.members[leader].wait_exit().await.is_some(), "a removed leader stops");
     cluster.members[leader].kill();
-    call(PATIENCE, || async { put(&cluster.members[other], "/k", b"v", 0).await.map(tonic::Response::new) })
+    call(|| async { put(&cluster.members[other], "/k", b"v", 0).await.map(tonic::Response::new) })
         .await
         .expect("two members are a quorum of two");
 }
@@ -97,7 +95,6 @@ async fn the_leader_can_be_removed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_and_the_leader_are_removed_through_themselves() {
     let mut cluster = Cluster::start(3, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     for removed in [2, 1] {
         cluster.lead(1).await;
         let member = &cluster.members[removed];
@@ -113,7 +110,7 @@ async fn a_follower_and_the_leader_are_removed_through_themselves() {
             }
             assert!(Instant::now() < deadline, "{output:?}");
         }
-        assert!(cluster.members[removed].wait_exit(PATIENCE).await.is_some(), "a removed member stops");
+        assert!(cluster.members[removed].wait_exit().await.is_some(), "a removed member stops");
         cluster.members[removed].kill();
     }
     assert_eq!(cluster.list_members(0).await.len(), 1);
@@ -141,20 +138,18 @@ async fn a_rolling_restart_keeps_serving() {
     for round in 0..3_usize {
         let value = round.to_string();
         put(&cluster.members[(round + 1) % 3], "/round", value.as_bytes(), 0).await.expect("a put succeeds");
-        assert!(cluster.members[round].stop(PATIENCE).await, "SIGTERM ends with exit code 0");
+        assert!(cluster.members[round].stop().await, "SIGTERM ends with exit code 0");
         let other = (round + 1) % 3;
         let key = format!("/while-{round}-is-down");
-        call(PATIENCE, || async {
-            put(&cluster.members[other], &key, b"v", 0).await.map(tonic::Response::new)
-        })
-        .await
-        .expect("the rest goes on");
+        call(|| async { put(&cluster.members[other], &key, b"v", 0).await.map(tonic::Response::new) })
+            .await
+            .expect("the rest goes on");
         cluster.members[round].start();
-        cluster.wait_ready(PATIENCE).await;
+        cluster.wait_ready().await;
         let record = read(&cluster.members[round], &key).await.expect("it serves again");
         assert!(record.is_some(), "it has what was written while it was down");
     }
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
 }
 
 /// Creates a second member with the options of another one, changed by `change`, in a directory of its own.
@@ -173,7 +168,7 @@ async fn two_nodes_with_one_name_cannot_both_run() {
     let other_address = |options: &mut MemberOptions| (options.client_port, options.peer_port) = (1, 2);
     for (change, words) in [(None, "already in use"), (Some(other_address), "must be the same")] {
         let mut double = double(&cluster, 0, |options| change.into_iter().for_each(|change| change(options)));
-        let code = double.wait_exit(PATIENCE).await.expect("it ends by itself");
+        let code = double.wait_exit().await.expect("it ends by itself");
         assert_ne!(code, 0);
         let log = double.log();
         assert!(log.to_lowercase().contains(words), "the log does not say why: {log}");
@@ -184,6 +179,7 @@ async fn two_nodes_with_one_name_cannot_both_run() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_another_token_is_refused_by_name() {
     let mut cluster = Cluster::start(3, &[]).await;
+    cluster.lead(1).await;
     cluster.members[0].kill();
     let token = |options: &mut MemberOptions| {
         options.initial_token = "other".into();
@@ -201,7 +197,7 @@ async fn a_member_that_lost_its_directory_does_not_come_back_as_if_nothing_had_h
     cluster.members[2].kill();
     std::fs::remove_dir_all(&cluster.members[2].options.data_dir).expect("the disk is lost");
     cluster.members[2].start();
-    let code = cluster.members[2].wait_exit(PATIENCE).await.expect("it ends by itself");
+    let code = cluster.members[2].wait_exit().await.expect("it ends by itself");
     assert_ne!(code, 0);
     let log = cluster.members[2].log();
     assert!(log.contains("add it anew"), "the log does not say what to do: {log}");
@@ -214,7 +210,7 @@ async fn wait_found(cluster: &Cluster) {
         list.iter().any(|known| known.name == node.name() && known.peer_urls == [url.as_str()])
     };
     let list = async || cluster.list_members(0).await;
-    wait_for_value(PATIENCE, list, |list| cluster.members.iter().all(|node| is_listed(node, list))).await;
+    wait_for_value(list, |list| cluster.members.iter().all(|node| is_listed(node, list))).await;
 }
 
 /// Enables authentication.
@@ -234,7 +230,7 @@ async fn a_member_that_comes_back_at_another_address_takes_part() {
     let mut cluster = Cluster::start(3, &[]).await;
     let moved = cluster.follower().await;
     enable_auth(&cluster.members[0]).await;
-    assert!(cluster.members[moved].stop(PATIENCE).await);
+    assert!(cluster.members[moved].stop().await);
     let root = |member: &MemberProcess, arguments: &[&str]| {
         Oarlock::new(&[member.client_url()]).text(&[&["--user", "root:secret"], arguments].concat())
     };
@@ -243,16 +239,16 @@ async fn a_member_that_comes_back_at_another_address_takes_part() {
     let port = free_ports(1)[0];
     cluster.members[moved].options.peer_port = port;
     cluster.members[moved].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     assert_eq!(root(&cluster.members[moved], &["get", "/k"]), "meanwhile");
-    eventually(PATIENCE, "its address is entered", async || {
+    eventually("its address is entered", async || {
         root(&cluster.members[other], &["member", "ls"]).contains(&port.to_string())
     })
     .await;
     cluster.members[moved].wait_for_log("It is passed over").await;
     cluster.members[moved].wait_for_log("was at another address before").await;
     let other_logs = async || cluster.members[other].log() + &cluster.members[(moved + 2) % 3].log();
-    wait_for_value(PATIENCE, other_logs, |logs| logs.contains("a member has moved")).await;
+    wait_for_value(other_logs, |logs| logs.contains("a member has moved")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -260,17 +256,17 @@ async fn two_of_three_move_and_one_of_them_to_where_the_other_was() {
     let mut cluster = Cluster::start(3, &[]).await;
     put(&cluster.members[0], "/k", b"before", 0).await.expect("it serves");
     let [first, second, _] = &mut cluster.members[..] else { unreachable!("there are three") };
-    assert!(first.stop(PATIENCE).await && second.stop(PATIENCE).await);
+    assert!(first.stop().await && second.stop().await);
     second.options.peer_port = std::mem::replace(&mut first.options.peer_port, free_ports(1)[0]);
     second.start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     put(&cluster.members[1], "/k", b"meanwhile", 0).await.expect("two are a quorum");
     cluster.members[0].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     let record = read(&cluster.members[0], "/k").await.expect("it serves").expect("it was written");
     assert_eq!(record.value, "meanwhile");
     wait_found(&cluster).await;
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -286,7 +282,7 @@ async fn members_that_have_all_moved_find_each_other_by_the_list() {
         member.options.initial_cluster = list.join(",");
         member.start();
     }
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     let record = read(&cluster.members[1], "/k").await.expect("it serves").expect("it was written");
     assert_eq!(record.value, "before");
     wait_found(&cluster).await;
@@ -317,7 +313,7 @@ async fn one_member_that_is_left_goes_on_with_everything() {
     cluster.members[left].options.flags = vec![ALONE.into(), "--recover-pause=0".into()];
     for start in 0..2 {
         cluster.members[left].start();
-        cluster.wait_ready(PATIENCE).await;
+        cluster.wait_ready().await;
         for number in 0..50 {
             let record = read(&cluster.members[left], &format!("/k/{number}")).await.expect("it serves");
             assert!(record.is_some(), "start {start}, record {number}");
@@ -326,7 +322,7 @@ async fn one_member_that_is_left_goes_on_with_everything() {
         assert!(client.check_token(&hold.guard()).await.expect("answered"), "the lock is held still");
         let next = session.mutex(format!("next {start}")).acquire().await.expect("free");
         assert!(next.token().expect("held").revision > token.revision + 1_000_000, "no token is given again");
-        assert!(cluster.members[left].stop(PATIENCE).await);
+        assert!(cluster.members[left].stop().await);
     }
     let said = |words: &str| cluster.members[left].log().matches(words).count();
     assert_eq!((said("goes on alone"), said("was spent by an earlier start")), (1, 1));
@@ -337,20 +333,20 @@ async fn one_member_that_is_left_goes_on_with_everything() {
 /// Adds members, so that the flag `--initial-cluster` of the founding members is out of date, and restarts the cluster.
 async fn grow_and_restart(cluster: &mut Cluster, left: usize) {
     cluster.members[left].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     for name in ["n4", "n5"] {
         cluster.join(name).await;
-        cluster.wait_ready(PATIENCE).await;
+        cluster.wait_ready().await;
     }
-    eventually(PATIENCE, "all learners are promoted", async || {
+    eventually("all learners are promoted", async || {
         !cluster.list_members(left).await.iter().any(|member| member.learner)
     })
     .await;
-    assert!(cluster.members[left].stop(PATIENCE).await);
+    assert!(cluster.members[left].stop().await);
     cluster.members[left].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     assert_eq!(cluster.list_members(left).await.len(), 3);
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
 }
 
 /// Restarts one removed member with its data, and another one with an empty directory and its old flags.
@@ -360,17 +356,17 @@ async fn old_members_stay_outside(cluster: &mut Cluster, [with_data, without]: [
     cluster.members[with_data].kill();
     std::fs::remove_dir_all(&cluster.members[without].options.data_dir).expect("the disk is lost");
     cluster.members[without].start();
-    assert_eq!(cluster.members[without].wait_exit(PATIENCE).await, Some(1));
+    assert_eq!(cluster.members[without].wait_exit().await, Some(1));
     assert!(cluster.members[without].log().contains("add it anew"), "{}", cluster.members[without].log());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_is_well_is_not_torn_apart() {
     let mut cluster = Cluster::start(3, &[]).await;
-    assert!(cluster.members[2].stop(PATIENCE).await);
+    assert!(cluster.members[2].stop().await);
     cluster.members[2].options.flags = vec![ALONE.into()];
     cluster.members[2].start();
     cluster.members[2].wait_for_log("of 3 members are there").await;
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     assert_eq!(cluster.list_members(2).await.len(), 3);
 }

@@ -6,8 +6,6 @@ use oarlock_test_cluster::{TwoSites, eventually, free_ports};
 use std::net::UdpSocket;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
-
 /// Returns the code and the addresses in the reply for the service `web`, or `None` without a reply.
 fn resolve(server: &str) -> Option<(ResponseCode, Vec<String>)> {
     let mut query = Message::query();
@@ -27,15 +25,12 @@ async fn the_old_site_answers_servfail_instead_of_its_old_instances() {
     let mut sites = TwoSites::start(1, 1, &[]).await;
     let server = format!("127.0.0.1:{}", free_ports(1)[0]);
     sites.members("a")[0].options.flags.push(format!("--dns-listen={server}"));
-    sites.members("a")[0].replace(None, PATIENCE).await;
-    sites.cluster.wait_ready(PATIENCE).await;
+    sites.members("a")[0].replace(None).await;
+    sites.cluster.wait_ready().await;
     let instance = r#"{"address": "10.0.0.1", "port": 80, "ttl": "5m"}"#;
     let registered = sites.members("a")[0].http("PUT", "/v1/services/web/one", &[], instance).await;
     let found = Some((ResponseCode::NoError, vec!["10.0.0.1".to_owned()]));
-    eventually(PATIENCE, &format!("the instance is found: {registered:?}"), async || {
-        resolve(&server) == found
-    })
-    .await;
+    eventually(&format!("the instance is found: {registered:?}"), async || resolve(&server) == found).await;
     sites.wait_until_whole().await;
 
     // A paused member keeps its cache of the instances. One that starts would fail for lack of it.
@@ -43,6 +38,6 @@ async fn the_old_site_answers_servfail_instead_of_its_old_instances() {
     sites.oarlock("b").retry(&["--timeout", "3s", "site", "failover", "b", "--pause", "0"]).await;
     sites.members("a")[0].resume();
     let refused = Some((ResponseCode::ServFail, Vec::new()));
-    eventually(PATIENCE, "the old site refuses", async || resolve(&server) == refused).await;
+    eventually("the old site refuses", async || resolve(&server) == refused).await;
     sites.members("a")[0].wait_for_log("a later timeline has begun").await;
 }

@@ -4,12 +4,10 @@ use oarlock_proto::etcd::etcdserverpb as pb;
 use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
 use oarlock_proto::etcd::etcdserverpb::lease_client::LeaseClient;
 use oarlock_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
-use oarlock_test_cluster::{Cluster, MemberProcess, wait_for_value};
+use oarlock_test_cluster::{Cluster, MemberProcess, PATIENCE, wait_for_value};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tonic::Code;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Returns the status and the body of an HTTP response.
 async fn get(member: &MemberProcess, path: &str) -> (u16, String) {
@@ -32,7 +30,7 @@ async fn grant(member: &MemberProcess) -> Result<(), tonic::Status> {
 
 /// Waits until a member has applied a change of the alarms, and returns the body of the response.
 async fn wait_for_status(member: &MemberProcess, path: &str, status: u16) -> String {
-    wait_for_value(PATIENCE, async || get(member, path).await, |(found, _)| *found == status).await.1
+    wait_for_value(async || get(member, path).await, |(found, _)| *found == status).await.1
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -100,5 +98,5 @@ async fn a_member_over_its_quota_says_so() {
         };
         figure("etcd_mvcc_db_total_size_in_bytes ") / figure("etcd_server_quota_backend_bytes ")
     };
-    oarlock_test_cluster::wait_for_value(PATIENCE, used_part, |part| *part > 0.95).await;
+    oarlock_test_cluster::wait_for_value(used_part, |part| *part > 0.95).await;
 }

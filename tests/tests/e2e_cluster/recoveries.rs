@@ -3,16 +3,8 @@
 use crate::accidents::at;
 use crate::time::{YEAR_MS, clock_a_year_ahead, kill_with_clock, restore, start_and_write, start_with_clock};
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, MemberProcess, eventually};
+use oarlock_test_cluster::{Cluster, MemberProcess, PATIENCE, eventually};
 use std::time::{Duration, Instant};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-async fn start_alone() -> Cluster {
-    let cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(TIMEOUT).await;
-    cluster
-}
 
 async fn save(cluster: &Cluster, name: &str) -> String {
     let path = cluster.directory().join(name).to_string_lossy().into_owned();
@@ -25,7 +17,7 @@ async fn lineage(member: &MemberProcess) -> String {
 }
 
 async fn connect(member: &MemberProcess) -> Client {
-    Client::connect(vec![member.client_url()]).await.expect("it serves").with_deadline(TIMEOUT)
+    Client::connect(vec![member.client_url()]).await.expect("it serves").with_deadline(PATIENCE)
 }
 
 async fn pause_ms(member: &MemberProcess) -> u64 {
@@ -35,7 +27,7 @@ async fn pause_ms(member: &MemberProcess) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long"]
 async fn a_restored_cluster_waits_for_the_holders_in_its_backup() {
-    let mut cluster = start_alone().await;
+    let mut cluster = Cluster::start(1, &[]).await;
     let idle = save(&cluster, "idle").await;
     let session = connect(&cluster.members[0]).await.session().timeout(Duration::from_secs(5)).open().await;
     let session = session.expect("it serves");
@@ -60,7 +52,6 @@ async fn a_restored_cluster_waits_for_the_holders_in_its_backup() {
 #[ignore = "takes long"]
 async fn a_forced_member_takes_its_pause_and_timeline_from_the_flags() {
     let mut cluster = Cluster::start(2, &[]).await;
-    cluster.wait_risen(TIMEOUT).await;
     at(&cluster.members[0]).retry(&["put", "/k", "0"]).await;
     let before = lineage(&cluster.members[0]).await;
     cluster.members.iter_mut().for_each(MemberProcess::kill);
@@ -78,7 +69,7 @@ async fn a_forced_member_takes_its_pause_and_timeline_from_the_flags() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_recoveries_keep_the_lineage() {
-    let mut cluster = start_alone().await;
+    let mut cluster = Cluster::start(1, &[]).await;
     let original = lineage(&cluster.members[0]).await;
     let backup = save(&cluster, "saved").await;
     let given = "0123456789abcdef0123456789abcdef";
@@ -98,7 +89,7 @@ async fn only_recoveries_keep_the_lineage() {
     cluster.members[0].kill();
     cluster.members[0].options.data_dir.set_extension("empty");
     start_and_write(&mut cluster).await;
-    cluster.wait_risen(TIMEOUT).await;
+    cluster.wait_risen().await;
     assert_ne!(lineage(&cluster.members[0]).await, original);
 }
 
@@ -106,14 +97,14 @@ async fn only_recoveries_keep_the_lineage() {
 async fn lose_the_majority(cluster: &mut Cluster, name: &str) {
     let second = cluster.join(name).await;
     let all_vote = async || cluster.list_members(0).await.iter().all(|member| !member.learner);
-    eventually(TIMEOUT, "the new member votes", all_vote).await;
+    eventually("the new member votes", all_vote).await;
     cluster.members.remove(second).kill();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs libfaketime"]
 async fn tokens_rise_and_stay_short_through_ten_years_of_recoveries() {
-    let mut cluster = start_alone().await;
+    let mut cluster = Cluster::start(1, &[]).await;
     let Some(clock) = clock_a_year_ahead(&cluster) else { return };
     let mut backups = vec![save(&cluster, "backup-0").await];
     let mut disks = Vec::new();
@@ -138,7 +129,7 @@ async fn tokens_rise_and_stay_short_through_ten_years_of_recoveries() {
 
         clock.set_offset(year * YEAR_MS).expect("written");
         start_with_clock(&mut cluster.members[0], &clock);
-        cluster.wait_ready(TIMEOUT).await;
+        cluster.wait_ready().await;
         let revision = connect(&cluster.members[0]).await.put("/k", "1").await.expect("it serves").revision;
         println!("year {year}: revision {revision}");
         assert!((highest + 1..10_u64.pow(14)).contains(&revision), "{revision} follows {highest}");

@@ -4,10 +4,7 @@ use crate::accidents::{assert_answers, at};
 use futures::StreamExt;
 use oarlock_client::{Client, Watch, WatchItem, prefix};
 use oarlock_proto::v1::ErrorCode;
-use oarlock_test_cluster::{Cluster, MemberProcess, TwoSites};
-use std::time::Duration;
-
-const PATIENCE: Duration = Duration::from_secs(60);
+use oarlock_test_cluster::{Cluster, MemberProcess, PATIENCE, TwoSites};
 
 /// Saves a backup, and returns its path.
 fn save(cluster: &Cluster) -> String {
@@ -48,7 +45,6 @@ async fn next_value(watch: &mut Watch) -> Result<String, Option<ErrorCode>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_ends_as_compacted_at_each_restore_of_one_backup() {
     let mut cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = at(&cluster.members[0]);
     let backup = save(&cluster);
     for token in ["first", "second"] {

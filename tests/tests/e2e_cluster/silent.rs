@@ -4,7 +4,7 @@
 use futures::StreamExt;
 use futures::future::join_all;
 use oarlock_client::{Client, WatchItem};
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock};
+use oarlock_test_cluster::{Cluster, CommandOutput, DEFAULT_ELECTIONS, Oarlock};
 use std::future::IntoFuture;
 use std::time::{Duration, Instant};
 
@@ -77,14 +77,14 @@ async fn silent(cluster: &Cluster, member: usize, allowed: Duration) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a quiet machine"]
 async fn a_stopped_follower_costs_a_moment() {
-    let cluster = Cluster::start(3, &[]).await;
+    let cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     silent(&cluster, cluster.follower().await, NOTICED).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a quiet machine"]
 async fn a_stopped_leader_costs_an_election() {
-    let cluster = Cluster::start(3, &[]).await;
+    let cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     silent(&cluster, cluster.leader().await, ELECTED).await;
 }
 
@@ -98,7 +98,7 @@ fn run(oarlock: &Oarlock, arguments: &[&str]) -> (CommandOutput, Duration) {
 #[ignore = "needs a quiet machine"]
 async fn the_command_line_ends_in_the_time_that_it_was_given() {
     const MARGIN: Duration = Duration::from_millis(700);
-    let cluster = Cluster::start(3, &[]).await;
+    let cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let follower = cluster.follower().await;
     cluster.members[follower].pause();

@@ -1,12 +1,13 @@
 //! Tests two sites of real members: following, switchover, failover and return.
 
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites, previous};
+use oarlock_test_cluster::{
+    Cluster, DEFAULT_ELECTIONS, MemberProcess, Oarlock, PATIENCE, TwoSites, previous,
+};
 use oarlock_tests::put;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Exit code of the command line for a refused order.
 const REFUSED: i32 = 5;
 /// First revision of timeline 1.
@@ -26,7 +27,7 @@ pub fn has_begun(timeline: u64) -> impl Fn(&Value) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_switchover_keeps_locks_and_is_refused_for_a_silent_site() {
-    let mut sites = TwoSites::start(3, 3, &[]).await;
+    let mut sites = TwoSites::start(3, 3, &[DEFAULT_ELECTIONS]).await;
     let client = Client::connect(sites.endpoints("a")).await.expect("connected");
     let session = client.session().timeout(PATIENCE).open().await.expect("opened");
     let lock = session.mutex("deploy").acquire().await.expect("granted");
@@ -43,7 +44,7 @@ async fn a_switchover_keeps_locks_and_is_refused_for_a_silent_site() {
         let members = sites.cluster.list_members(0).await;
         assert!(members.iter().all(|member| member.learner == (member.site != site)), "{members:?}");
     }
-    sites.cluster.wait_equal_digests(PATIENCE).await;
+    sites.cluster.wait_equal_digests().await;
 
     sites.kill("b");
     client.put("/leads", "still a").await.expect("the loss of the second site stops nothing");
@@ -92,7 +93,7 @@ async fn a_failover_keeps_covered_writes_and_the_old_site_returns_with_a_list_of
     sites.members("a")[2].start();
     at_b.retry(&["site", "return", "a"]).await;
     sites.wait_until_whole().await;
-    sites.cluster.wait_equal_digests(PATIENCE).await;
+    sites.cluster.wait_equal_digests().await;
     let directories: Vec<String> = sites.members("a").iter().map(old_data).collect();
     let lost = at_a.text(&[vec!["site", "lost"], directories.iter().map(String::as_str).collect()].concat());
     assert!(lost.contains("/lost") && !lost.contains("/covered"), "{lost}");
@@ -121,7 +122,7 @@ async fn the_old_history_can_be_chosen_after_a_mistaken_failover() {
     sites.wait_for_status("a", has_begun(16)).await;
     at_a.retry(&["site", "return", "b"]).await;
     sites.wait_until_whole().await;
-    sites.cluster.wait_equal_digests(PATIENCE).await;
+    sites.cluster.wait_equal_digests().await;
     assert_eq!(at_b.text(&["get", "/only-a"]), "1");
     assert_ne!(at_b.run(&["get", "/only-b"]).code, 0);
 }
@@ -204,7 +205,7 @@ async fn a_member_of_the_previous_release_is_named_until_it_runs() {
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.members[2].options.program = Some(old);
     cluster.members[..2].iter_mut().for_each(MemberProcess::start);
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     let oarlock = Oarlock::new(&cluster.endpoints()[..1]);
     let add = ["member", "add", "b1", "--peer-urls", "http://127.0.0.1:9", "--site", "b"];
     for arguments in [&add[..], &["site", "rename", "main", "a"], &["site", "switchover", "b"]] {
@@ -213,13 +214,13 @@ async fn a_member_of_the_previous_release_is_named_until_it_runs() {
     }
 
     cluster.members[2].start();
-    cluster.wait_ready(PATIENCE).await;
-    cluster.members[2].replace(None, PATIENCE).await;
+    cluster.wait_ready().await;
+    cluster.members[2].replace(None).await;
     let mut sites = TwoSites::with_first_site(cluster, &[]).await;
     sites.add_to_b();
     sites.wait_until_whole().await;
     for site in ["b", "a"] {
         oarlock.retry(&["site", "switchover", site]).await;
     }
-    sites.cluster.wait_equal_digests(PATIENCE).await;
+    sites.cluster.wait_equal_digests().await;
 }

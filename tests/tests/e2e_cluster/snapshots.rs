@@ -1,13 +1,11 @@
 //! Tests snapshots that `oarlock` saves: the file is complete or absent, readable only by its owner, and no temporary
 //! files remain.
 
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock};
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, PATIENCE};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Child;
 use std::time::{Duration, Instant};
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 fn names(directory: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(directory).expect("listed");

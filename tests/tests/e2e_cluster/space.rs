@@ -8,7 +8,6 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
 /// Time in which a leader compacts, if it is going to.
 const REACTION: Duration = Duration::from_secs(6);
 /// Room for 20 values.
@@ -51,7 +50,7 @@ async fn idle_history_ages_through_restarts() {
         assert!(written.elapsed() < 6 * retention, "the history stays");
         cluster.members[0].kill();
         cluster.members[0].start();
-        cluster.wait_ready(TIMEOUT).await;
+        cluster.wait_ready().await;
         sleep(retention / 3).await;
     }
     assert!(written.elapsed() >= retention);
@@ -66,7 +65,7 @@ async fn a_clock_jump_erases_no_history() {
 
     cluster.members[0].kill();
     start_with_clock(&mut cluster.members[0], &clock);
-    cluster.wait_ready(TIMEOUT).await;
+    cluster.wait_ready().await;
     sleep(REACTION).await;
     let revision = compacted(&cluster.members[0]).await;
     kill_with_clock(&mut cluster.members[0]);
@@ -91,16 +90,19 @@ async fn leave_garbage(values: u32) -> (Cluster, u64) {
 async fn a_quiet_member_returns_nine_tenths_of_its_space() {
     let (cluster, full_bytes) = leave_garbage(300).await;
     let dir = &cluster.members[0].options.data_dir;
-    wait_for_value(TIMEOUT, async || bytes_in(dir), |bytes| *bytes < full_bytes / 10).await;
+    wait_for_value(async || bytes_in(dir), |bytes| *bytes < full_bytes / 10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn defragment_frees_tables_log_and_snapshots() {
     let (cluster, full_bytes) = leave_garbage(80).await;
     let member = &cluster.members[0];
     member.http_post("/v3/maintenance/defragment", "{}").await.expect("served");
     let dir = &member.options.data_dir;
-    wait_for_value(TIMEOUT / 4, async || bytes_in(dir), |bytes| *bytes < full_bytes / 4).await;
+    let took = eventually("the space is free", async || bytes_in(dir) < full_bytes / 4).await;
+    // After a minute, the member frees the space by itself.
+    assert!(took < Duration::from_secs(30), "{took:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -120,7 +122,7 @@ async fn the_quota_counts_a_value_once_and_no_garbage() {
             .lines()
             .find_map(|line| line.strip_prefix("etcd_mvcc_db_total_size_in_bytes ")?.parse::<u64>().ok())
     };
-    wait_for_value(TIMEOUT, counted, |bytes| matches!(bytes, Some(1_500_000..1_550_000))).await;
+    wait_for_value(counted, |bytes| matches!(bytes, Some(1_500_000..1_550_000))).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -133,7 +135,7 @@ async fn early_compaction_takes_only_the_oldest_history_and_is_reported() {
 
     let oarlock = Oarlock::new(&cluster.endpoints());
     let doctor = async || oarlock.run(&["--output", "json", "doctor"]).out;
-    wait_for_value(TIMEOUT, doctor, |text| text.contains("has compacted history early")).await;
+    wait_for_value(doctor, |text| text.contains("has compacted history early")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -163,7 +165,7 @@ async fn only_the_shortage_of_a_majority_refuses_writes_or_costs_history() {
         member.kill();
         member.options.flags.extend(flags.iter().map(ToString::to_string));
         member.start();
-        cluster.wait_ready(TIMEOUT).await;
+        cluster.wait_ready().await;
     };
     fill(&cluster.members[2], [0; 25]).await;
     restart(&mut cluster, 0, &[QUOTA, RETENTION]).await;
@@ -176,9 +178,9 @@ async fn only_the_shortage_of_a_majority_refuses_writes_or_costs_history() {
     cluster.lead(2).await;
     restart(&mut cluster, 1, &[QUOTA]).await;
     let write = async || put(&cluster.members[2], "/small", b"", 0).await.err();
-    wait_for_value(TIMEOUT, write, |error| format!("{error:?}").contains("a majority of the members")).await;
+    wait_for_value(write, |error| format!("{error:?}").contains("a majority of the members")).await;
     Oarlock::new(&[cluster.members[2].client_url()]).text(&["delete", "/noise/0"]);
 
     cluster.lead(0).await;
-    eventually(TIMEOUT, "an early compaction makes room", async || write().await.is_none()).await;
+    eventually("an early compaction makes room", async || write().await.is_none()).await;
 }

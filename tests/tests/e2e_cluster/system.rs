@@ -3,7 +3,7 @@
 
 use futures::future::join_all;
 use oarlock_proto::v1::{self, kv_client::KvClient};
-use oarlock_test_cluster::{Cluster, Oarlock, binary, free_ports, wait_for_line, wait_for_value};
+use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, binary, free_ports, wait_for_line, wait_for_value};
 use oarlock_tests::put;
 use serde_json::Value;
 use std::fs::File;
@@ -16,7 +16,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(30);
 /// Number of idle connections: more than the default limit of open files.
 const IDLE: usize = 1_100;
 
@@ -47,12 +46,12 @@ async fn connections_leave_the_files_that_storage_needs() {
     for (limits, has_room) in [("1024:1024", false), ("1024:4096", true)] {
         let mut cluster = Cluster::prepare(1, &["--overlay-bytes", "1048576"]);
         cluster.members[0].start_with(|command| limited(limits, &command));
-        cluster.wait_ready(PATIENCE).await;
+        cluster.wait_ready().await;
         let mut kv = KvClient::new(cluster.members[0].channel().await.expect("the member serves"));
         let others = idle(cluster.members[0].options.client_port).await;
         let member = &cluster.members[0];
         // The member answers its health check also at the limit, once it has turned the others away.
-        wait_for_value(PATIENCE, async || member.is_ready().await, |is_ready| *is_ready).await;
+        wait_for_value(async || member.is_ready().await, |is_ready| *is_ready).await;
         let takes_newcomer = async || put(member, "/new", b"v", 0).await.is_ok();
         assert_eq!(takes_newcomer().await, has_room, "{limits}");
         for number in 0..60 {
@@ -61,7 +60,7 @@ async fn connections_leave_the_files_that_storage_needs() {
             kv.put(large).await.unwrap_or_else(|status| panic!("{limits}, write {number}: {status:?}"));
         }
         drop(others);
-        wait_for_value(PATIENCE, takes_newcomer, |is_taken| *is_taken).await;
+        wait_for_value(takes_newcomer, |is_taken| *is_taken).await;
     }
 }
 
@@ -78,14 +77,14 @@ async fn a_log_that_cannot_be_written_stops_nobody() {
             command.stderr(log);
             command
         });
-        cluster.wait_ready(PATIENCE).await;
+        cluster.wait_ready().await;
         put(&cluster.members[0], "/k", b"v", 0).await.unwrap_or_else(|status| panic!("{name}: {status:?}"));
         if name != "unread" {
             let metrics = cluster.members[0].http_get("/metrics").await.expect("served");
             let lost = metrics.lines().find_map(|line| line.strip_prefix("oarlock_log_lost_lines_total "));
             assert!(lost.is_some_and(|lost| lost != "0"), "{name}: {lost:?}");
         }
-        assert!(cluster.members[0].stop(Duration::from_secs(10)).await, "{name}: it ends well, and in time");
+        assert!(cluster.members[0].stop().await, "{name}: it ends well");
     }
     drop(unread);
 }
@@ -129,7 +128,7 @@ async fn a_small_disk_takes_writes_until_it_is_nearly_full_and_again_when_it_is_
         within.stdin(Stdio::null()).stdout(log()).stderr(log());
         within
     });
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     for round in 0..2 {
         fills_up_and_comes_back(&cluster, "--reserve-disk-bytes", round).await;
     }
@@ -196,7 +195,7 @@ async fn systemd_is_told_when_clients_are_served_and_when_the_end_begins() {
     cluster.members[1].start();
     assert_eq!(told().expect("in time"), "READY=1");
     put(&cluster.members[0], "/k", b"v", 0).await.expect("it is true");
-    assert!(cluster.members[0].stop(PATIENCE).await);
+    assert!(cluster.members[0].stop().await);
     assert_eq!(told().expect("in time"), "STOPPING=1");
 }
 
@@ -230,7 +229,7 @@ async fn a_port_is_shared_if_both_say_so() {
         second.members[0].start();
         let has_outcome =
             |log: &String| log.contains("serving clients") || log.contains("--listen-client-urls");
-        let log = wait_for_value(PATIENCE, async || second.members[0].log(), has_outcome).await;
+        let log = wait_for_value(async || second.members[0].log(), has_outcome).await;
         assert_eq!(log.contains("serving clients"), is_served, "{log}");
     }
 }

@@ -5,7 +5,6 @@ use oarlock_faults::clock::Clock;
 use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites, wait_for_value};
 use std::time::{Duration, Instant, SystemTime};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 pub const YEAR_MS: i64 = 365 * 86_400_000;
 
 /// Returns a wall clock for members that is a year ahead; `None` if the test must be skipped.
@@ -34,20 +33,20 @@ async fn write_a_year_ahead(cluster: &mut Cluster) -> Option<()> {
     let clock = clock_a_year_ahead(cluster)?;
     cluster.members[2].kill();
     start_with_clock(&mut cluster.members[2], &clock);
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     cluster.lead(2).await;
     Oarlock::new(&cluster.endpoints()).text(&["put", "/wrong", "1"]);
     cluster.lead(0).await;
     kill_with_clock(&mut cluster.members[2]);
     cluster.members[2].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     Some(())
 }
 
 /// Waits until the lock `job` has a claim in this state, and returns its description.
 async fn wait_for_state(oarlock: &Oarlock, state: &str) -> String {
     let describe = async || oarlock.run(&["lock", "why", "job"]);
-    wait_for_value(PATIENCE, describe, |shown| shown.out.contains(state)).await.out
+    wait_for_value(describe, |shown| shown.out.contains(state)).await.out
 }
 
 /// Checks that the lock of a dead holder is free after its delay, and that the end of the delay is shown as a near date.
@@ -69,7 +68,6 @@ async fn assert_delay_is_kept(cluster: &Cluster) {
 #[ignore = "needs libfaketime"]
 async fn a_wrong_clock_changes_no_delay_and_no_restore_to_a_later_time() {
     let mut cluster = Cluster::start(3, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     oarlock.text(&["put", "/s/a", "1"]);
     let Some(()) = write_a_year_ahead(&mut cluster).await else { return };
@@ -96,7 +94,7 @@ async fn a_time_that_was_set_a_year_ahead_at_level_3_runs_on_after_the_level_has
     oarlock.text(&["put", "/s/b", "2"]);
     oarlock.fails(2, &["restore", "/s/", "--at", "now", "--yes"]);
     oarlock.text(&["upgrade", "resume"]);
-    cluster.wait_risen(PATIENCE).await;
+    cluster.wait_risen().await;
     oarlock.text(&["put", "/s/c", "3"]);
     oarlock.text(&["restore", "/s/", "--at", "now", "--yes"]);
     assert_eq!(oarlock.text(&["ls", "/s/"]).lines().count(), 3);
@@ -116,13 +114,12 @@ async fn seconds_left(member: &MemberProcess, lease: u64) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_does_not_give_a_lease_its_whole_time_again() {
     let mut cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     cluster.members[0].http_post("/v3/lease/grant", r#"{"ID": "7", "TTL": "40"}"#).await.expect("it serves");
     let granted = Instant::now();
     tokio::time::sleep(Duration::from_secs(13)).await;
     cluster.members[0].kill();
     cluster.members[0].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     let left = seconds_left(&cluster.members[0], 7).await;
     assert!(
         (40_u64.saturating_sub(granted.elapsed().as_secs() + 1)..=40).contains(&left),
@@ -166,14 +163,13 @@ pub fn restore(cluster: &mut Cluster, snapshot: &str, token: &str, flags: &[&str
 /// Starts the only member, and returns the revision of a write.
 pub async fn start_and_write(cluster: &mut Cluster) -> u64 {
     cluster.members[0].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     Oarlock::new(&cluster.endpoints()).json(&["put", "/k", "1"])["revision"].as_u64().expect("a revision")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_restore_begins_above_the_first_and_both_keep_keys_with_a_time_to_live() {
     let mut cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let client = Client::connect(cluster.endpoints()).await.expect("it serves");
     let session = client.session().open().await.expect("it serves");
@@ -214,7 +210,6 @@ async fn a_restore_of_the_previous_releases_backup_says_how_to_restore_it_again(
 #[ignore = "needs libfaketime"]
 async fn a_wrong_clock_at_a_restore_is_made_up_for_by_the_advice_of_later_ones() {
     let mut cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let Some(clock) = clock_a_year_ahead(&cluster) else { return };
     let oarlock = Oarlock::new(&cluster.endpoints());
     let snapshot = |name| cluster.directory().join(name).to_string_lossy().into_owned();
@@ -222,7 +217,7 @@ async fn a_wrong_clock_at_a_restore_is_made_up_for_by_the_advice_of_later_ones()
     oarlock.text(&["snapshot", "save", &before]);
     restore(&mut cluster, &before, "ahead", &[]);
     start_with_clock(&mut cluster.members[0], &clock);
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     oarlock.text(&["put", "/k", "0"]);
     oarlock.text(&["snapshot", "save", &after]);
     kill_with_clock(&mut cluster.members[0]);

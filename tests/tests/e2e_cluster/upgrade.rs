@@ -9,60 +9,51 @@ use oarlock_client::{Client, WatchItem, prefix};
 use oarlock_proto::etcd::etcdserverpb::downgrade_request::DowngradeAction;
 use oarlock_proto::etcd::etcdserverpb::{DowngradeRequest, maintenance_client::MaintenanceClient};
 use oarlock_proto::v1::{self, kv_client::KvClient};
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, previous};
+use oarlock_test_cluster::{
+    Cluster, MemberProcess, NEVER, Oarlock, eventually, finished, previous, wait_for_value,
+};
 use oarlock_tests::{DIGEST_EVERY, LEVEL, Load, PREVIOUS_LEVEL};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Exit code of a command that the state of the cluster does not allow.
+const CONDITION_FAILED: i32 = 4;
 /// Exit codes of the command line for writes that were not done, and for unknown outcomes.
 const NOT_DONE: i32 = 6;
 const UNKNOWN: i32 = 7;
 /// Errors of an old program that finds the new release level in the log, or in the state.
 const SENTENCES: [&str; 2] = ["upgrade this member", "use the version that wrote it"];
+/// Parts of the log lines of a member that replaces its state by that of another.
+const STATE_REPLACED: [&str; 3] = ["snapshot installed", "installing a snapshot", "the state was replaced"];
 
 /// Stops a member with SIGTERM and starts it again with this program, or with the new one.
 async fn replace(cluster: &mut Cluster, position: usize, program: Option<&PathBuf>) {
-    cluster.members[position].replace(program.cloned(), PATIENCE).await;
-    cluster.wait_ready(PATIENCE).await;
-}
-
-/// Returns the output of `oarlock upgrade`, once that succeeds.
-async fn upgrade(cluster: &Cluster) -> Value {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let ran = Oarlock::new(&cluster.endpoints()).run(&["--output", "json", "upgrade"]);
-        if ran.code == 0 {
-            return serde_json::from_str(&ran.out).expect("JSON");
-        }
-        assert!(Instant::now() < deadline, "`oarlock upgrade` fails: {ran:?}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    cluster.members[position].replace(program.cloned()).await;
+    cluster.wait_ready().await;
 }
 
 /// Waits until `oarlock upgrade` reports this release level, and that it waits for these members.
 async fn wait_level(cluster: &Cluster, level: u64, waits_for: &[&str]) -> Value {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let told = upgrade(cluster).await;
-        let members = told["waits_for"].as_array().expect("a list");
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let read = async || -> Value {
+        serde_json::from_str(&oarlock.retry(&["--output", "json", "upgrade"]).await).expect("JSON")
+    };
+    let is_expected = |upgrade: &Value| {
+        let members = upgrade["waits_for"].as_array().expect("a list");
         let names: Vec<&str> = members.iter().filter_map(|member| member["member"].as_str()).collect();
-        if told["level"] == level && names == waits_for {
-            return told;
-        }
-        let place = cluster.directory().display();
-        assert!(Instant::now() < deadline, "level {level}, {waits_for:?} in its way? {told}; see {place}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        upgrade["level"] == level && names == waits_for
+    };
+    wait_for_value(read, is_expected).await
 }
 
-/// Checks that no member has replaced its state by that of another.
-fn no_state_was_replaced(cluster: &Cluster) {
-    for member in &cluster.members {
-        for words in ["snapshot installed", "installing a snapshot", "the state was replaced"] {
-            assert!(!member.log().contains(words), "{words:?} in {}", member.log_path().display());
-        }
+/// Stops all members, so that their logs are complete, and checks that no line has one of these texts.
+async fn stop_and_assert_logs_lack(cluster: &mut Cluster, texts: &[&str]) {
+    for member in &mut cluster.members {
+        assert!(member.stop().await, "{}", member.last_words());
+        let log = member.log();
+        let found = log.lines().find(|line| texts.iter().any(|text| line.contains(text)));
+        assert_eq!(found, None, "see {}", member.log_path().display());
     }
 }
 
@@ -72,11 +63,9 @@ async fn applied(member: &MemberProcess) -> u64 {
 
 /// Writes until the members have compared their digests.
 async fn digests_are_compared(cluster: &Cluster) {
-    let (from, deadline) = (applied(&cluster.members[0]).await, Instant::now() + PATIENCE * 2);
-    while applied(&cluster.members[0]).await < from + DIGEST_EVERY + 1 {
-        assert!(Instant::now() < deadline, "too few writes to compare digests");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let member = &cluster.members[0];
+    let from = applied(member).await;
+    wait_for_value(async || applied(member).await, |index| *index > from + DIGEST_EVERY).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -99,8 +88,8 @@ async fn members_become_new_one_by_one_under_writes_and_two_of_three_step_back_o
     load.wait_for_progress().await;
     digests_are_compared(&cluster).await;
     println!("{} writes acknowledged", load.end().await);
-    cluster.wait_equal_digests(PATIENCE).await;
-    no_state_was_replaced(&cluster);
+    cluster.wait_equal_digests().await;
+    stop_and_assert_logs_lack(&mut cluster, &STATE_REPLACED).await;
 }
 
 /// Upgrades the members in every order that matters. Members differ only in who leads, so the orders differ in the step
@@ -120,17 +109,17 @@ async fn every_order_of_upgrading_survives_the_deaths_of_leaders() {
             cluster.members[position].kill();
             cluster.members[position].options.program = None;
             cluster.members[position].start();
-            cluster.wait_ready(PATIENCE).await;
+            cluster.wait_ready().await;
             let leader = cluster.leader().await;
             cluster.members[leader].kill();
             load.wait_for_progress().await;
             cluster.members[leader].start();
-            cluster.wait_ready(PATIENCE).await;
+            cluster.wait_ready().await;
         }
         wait_level(&cluster, LEVEL, &[]).await;
         println!("the leader as number {leaders_turn}: {} writes acknowledged", load.end().await);
-        cluster.wait_equal_digests(PATIENCE).await;
-        no_state_was_replaced(&cluster);
+        cluster.wait_equal_digests().await;
+        stop_and_assert_logs_lack(&mut cluster, &STATE_REPLACED).await;
     }
 }
 
@@ -148,13 +137,26 @@ async fn a_level_that_was_held_for_an_earlier_upgrade_rises_as_far_as_all_member
     oarlock.text(&["upgrade", "resume"]);
     wait_level(&cluster, PREVIOUS_LEVEL, &["n3"]).await;
     assert_eq!(oarlock.text(&["add", "/levels"]), "2");
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
 
     replace(&mut cluster, 2, None).await;
     wait_level(&cluster, LEVEL, &[]).await;
     assert_eq!(oarlock.text(&["add", "/levels"]), "3");
-    cluster.wait_equal_digests(PATIENCE).await;
-    no_state_was_replaced(&cluster);
+    cluster.wait_equal_digests().await;
+    stop_and_assert_logs_lack(&mut cluster, &STATE_REPLACED).await;
+}
+
+/// At level 4, a freeze would not stop all writes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_freeze_is_refused_until_the_level_allows_it() {
+    let cluster = oarlock_tests::start_held_at_level(4, Cluster::prepare(3, &[])).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    oarlock.fails(CONDITION_FAILED, &["etcd", "freeze", "--oarlock"]);
+    oarlock.fails(CONDITION_FAILED, &["zookeeper", "freeze"]);
+
+    oarlock.text(&["upgrade", "resume"]);
+    cluster.wait_risen().await;
+    oarlock.text(&["etcd", "freeze", "--oarlock"]);
 }
 
 /// Returns a command line that knows only this member.
@@ -205,18 +207,12 @@ async fn writes_are_forwarded_from_either_release_to_a_leader_of_the_other() {
     let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
     replace(&mut cluster, 0, None).await;
     for (leader, through) in [(0, 1), (1, 0)] {
-        // On a busy machine, another member may take over meanwhile. Such an attempt does not count.
-        for attempt in 1.. {
-            cluster.lead(leader).await;
-            verbs_work(&at(&cluster.members[through]), &format!("{leader}-{through}-{attempt}"));
-            if cluster.leader().await == leader {
-                break;
-            }
-            assert!(attempt < 5, "the leader has changed in every attempt");
-        }
+        cluster.lead(leader).await;
+        verbs_work(&at(&cluster.members[through]), &format!("{leader}-{through}"));
+        assert_eq!(cluster.leader().await, leader, "the same member led all the time");
     }
-    cluster.wait_equal_digests(PATIENCE).await;
-    no_state_was_replaced(&cluster);
+    cluster.wait_equal_digests().await;
+    stop_and_assert_logs_lack(&mut cluster, &STATE_REPLACED).await;
 }
 
 /// Flags with which members keep few log entries, so that a member that was stopped for a while needs a snapshot.
@@ -243,8 +239,8 @@ async fn needs_a_snapshot(cluster: &mut Cluster, away: usize, program: Option<&P
     fill(&cluster.members[leader]).await;
     cluster.members[away].options.program = program.cloned();
     cluster.members[away].start();
-    cluster.wait_ready(PATIENCE).await;
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_ready().await;
+    cluster.wait_equal_digests().await;
     assert_eq!(cluster.leader().await, leader, "the sender led all the time");
     cluster.members[away].wait_for_log("snapshot installed").await;
 }
@@ -262,31 +258,21 @@ async fn snapshots_pass_between_the_releases() {
     let joined = cluster.admit("n4").await;
     cluster.members[joined].options.program = Some(previous.clone());
     cluster.members[joined].start();
-    cluster.wait_ready(PATIENCE).await;
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_ready().await;
+    cluster.wait_equal_digests().await;
     cluster.members[joined].wait_for_log("snapshot installed").await;
     for position in [0, 2, joined] {
         replace(&mut cluster, position, None).await;
     }
     wait_level(&cluster, LEVEL, &[]).await;
-    cluster.wait_equal_digests(PATIENCE).await;
-    for member in &cluster.members {
-        assert!(!member.log().contains("the state was replaced"), "{}", member.log_path().display());
-    }
-}
-
-/// Waits until the log of a member contains these words.
-async fn says(member: &MemberProcess, words: &str) {
-    oarlock_test_cluster::eventually(PATIENCE, words, async || member.log().contains(words)).await;
+    cluster.wait_equal_digests().await;
+    stop_and_assert_logs_lack(&mut cluster, &["the state was replaced"]).await;
 }
 
 /// Waits until a member has a vote.
 async fn votes(cluster: &Cluster, name: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    while !cluster.list_members(0).await.iter().any(|member| member.name == name && !member.learner) {
-        assert!(Instant::now() < deadline, "{name} gets no vote; see {}", cluster.directory().display());
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let is_voter = |member: &v1::Member| member.name == name && !member.learner;
+    wait_for_value(async || cluster.list_members(0).await, |members| members.iter().any(is_voter)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -314,9 +300,10 @@ async fn an_old_member_joins_and_keeps_the_level_down_and_once_it_rose_is_refuse
     let late = cluster.admit("n5").await;
     cluster.members[late].options.program = Some(previous.clone());
     cluster.members[late].start();
-    says(&cluster.members[late], "upgrade").await;
+    cluster.members[late].wait_for_log("upgrade").await;
     let leader = cluster.leader().await;
-    says(&cluster.members[leader], "upgrade").await;
+    let names_the_cause = async || cluster.members[leader].log().contains("upgrade");
+    eventually("the leader says why it refuses the member", names_the_cause).await;
     println!("{}\n{}", cluster.members[late].last_words(), cluster.members[leader].last_words());
     assert!(!cluster.members[late].is_ready().await, "it must not serve");
     at(&cluster.members[0]).text(&["put", "/others", "go on"]);
@@ -324,8 +311,8 @@ async fn an_old_member_joins_and_keeps_the_level_down_and_once_it_rose_is_refuse
     cluster.members[late].options.program = None;
     cluster.members[late].start();
     votes(&cluster, "n5").await;
-    cluster.wait_ready(PATIENCE).await;
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_ready().await;
+    cluster.wait_equal_digests().await;
 }
 
 /// Starts a stopped member with the old program, which must exit by itself. Returns its error.
@@ -333,7 +320,7 @@ async fn starts_in_vain(member: &mut MemberProcess, previous: &Path) -> String {
     let before = member.log().len();
     member.options.program = Some(previous.to_owned());
     member.start();
-    let code = member.wait_exit(PATIENCE).await;
+    let code = member.wait_exit().await;
     assert!(code.is_some_and(|code| code != 0), "it goes on ({code:?}); {}", member.last_words());
     member.kill();
     let said = member.log().split_off(before);
@@ -346,7 +333,6 @@ async fn starts_in_vain(member: &mut MemberProcess, previous: &Path) -> String {
 async fn a_lone_member_rises_at_once_unless_it_is_held_and_only_then_steps_back() {
     let previous = previous();
     let mut cluster = Cluster::start_with(&previous, 1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     oarlock.text(&["put", "/data", "of the previous release"]);
     let channel = cluster.members[0].channel().await.expect("it serves");
@@ -354,6 +340,7 @@ async fn a_lone_member_rises_at_once_unless_it_is_held_and_only_then_steps_back(
     MaintenanceClient::new(channel).downgrade(hold).await.expect("an old member takes it");
 
     replace(&mut cluster, 0, None).await;
+    // Without the hold, the level would rise in this time.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let told = wait_level(&cluster, PREVIOUS_LEVEL, &[]).await;
     assert_eq!(told["held"], "3.5.0", "{told}");
@@ -370,13 +357,13 @@ async fn a_lone_member_rises_at_once_unless_it_is_held_and_only_then_steps_back(
         if is_killed {
             member.kill();
         } else {
-            assert!(member.stop(PATIENCE).await, "it stops well");
+            assert!(member.stop().await, "it stops well");
         }
         let said = starts_in_vain(member, &previous).await;
         println!("killed before: {is_killed}\n{said}");
         member.options.program = None;
         member.start();
-        cluster.wait_ready(PATIENCE).await;
+        cluster.wait_ready().await;
         assert_eq!(oarlock.text(&["get", "/data"]), "changed by this one");
     }
 }
@@ -386,7 +373,6 @@ async fn a_lone_member_rises_at_once_unless_it_is_held_and_only_then_steps_back(
 async fn members_that_step_back_too_late_stop_and_nothing_is_lost() {
     let previous = previous();
     let mut cluster = Cluster::start(3, &[]).await;
-    wait_level(&cluster, LEVEL, &[]).await;
     let load = Load::begin(&cluster).await;
     let one = cluster.follower().await;
     step_back_too_late(&mut cluster, one, &previous).await;
@@ -401,16 +387,16 @@ async fn members_that_step_back_too_late_stop_and_nothing_is_lost() {
         cluster.members[position].options.program = None;
         cluster.members[position].start();
     }
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     load.wait_for_progress().await;
     println!("{} writes acknowledged", load.end().await);
-    cluster.wait_equal_digests(PATIENCE).await;
-    no_state_was_replaced(&cluster);
+    cluster.wait_equal_digests().await;
+    stop_and_assert_logs_lack(&mut cluster, &STATE_REPLACED).await;
 }
 
 async fn step_back_too_late(cluster: &mut Cluster, position: usize, previous: &Path) {
     let member = &mut cluster.members[position];
-    assert!(member.stop(PATIENCE).await, "it stops well");
+    assert!(member.stop().await, "it stops well");
     starts_in_vain(member, previous).await;
 }
 
@@ -421,7 +407,7 @@ async fn todays_command_line_and_library_work_with_old_members() {
     let cluster = Cluster::start_with(&previous, 1, &[]).await;
     verbs_work(&at(&cluster.members[0]), "old");
     let client = Client::connect(cluster.endpoints()).await.expect("it answers");
-    let session = client.session().open().await.expect("it opens");
+    let session = client.session().timeout(NEVER).open().await.expect("it opens");
     let mut watch = client.watch(prefix("/lib/")).from(2).start();
     session.put_ephemeral("/lib/mine", "1").await.expect("it is written");
     let hold = session.mutex("lib").acquire().await.expect("free");
@@ -430,7 +416,7 @@ async fn todays_command_line_and_library_work_with_old_members() {
     session.close().await.expect("it was open");
     let mut seen = Vec::new();
     while seen.len() < 3 {
-        let item = tokio::time::timeout(PATIENCE, watch.next()).await.expect("it comes in time");
+        let item = finished("the watch has another event", watch.next()).await;
         if let Some(WatchItem::Events(events)) = item.transpose().expect("the watch goes on") {
             seen.extend(events.into_iter().map(|event| (event.record.key, event.deleted)));
         }

@@ -5,15 +5,13 @@ use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
 use oarlock_proto::etcd::etcdserverpb::cluster_client::ClusterClient;
 use oarlock_proto::etcd::etcdserverpb::downgrade_request::DowngradeAction;
 use oarlock_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, Oarlock, PATIENCE, eventually};
 use oarlock_tests::{put, read};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 async fn members(member: &MemberProcess) -> ClusterClient<Channel> {
     ClusterClient::new(member.channel().await.expect("the member serves"))
@@ -85,7 +83,7 @@ async fn members_come_and_go_in_etcds_words() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quorum_is_not_given_away() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let leader = cluster.leader().await;
     let dead = cluster.follower().await;
     cluster.members[dead].kill();
@@ -111,7 +109,7 @@ async fn status_hashes_and_leadership() {
     for number in 0..50 {
         put(&cluster.members[0], &format!("/k{}", number % 9), b"w", 0).await.expect("stored");
     }
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
     let mut hashes = Vec::new();
     for revision in [0, 90] {
         for member in &cluster.members {
@@ -176,9 +174,7 @@ async fn alarms_are_shared_have_effect_and_are_lowered() {
     assert_eq!(status(first).await.errors, ["memberID:0 alarm:NOSPACE "]);
     assert_eq!(alarm(second, AlarmAction::Deactivate, pb::AlarmType::Nospace).await.len(), 1);
     assert_eq!(alarm(second, AlarmAction::Deactivate, pb::AlarmType::Nospace).await.len(), 0);
-    eventually(PATIENCE, "writes are accepted", async || post(first, "/v3/kv/put", &key).await.0 == 200)
-        .await;
-    cluster.wait_risen(PATIENCE).await;
+    eventually("writes are accepted", async || post(first, "/v3/kv/put", &key).await.0 == 200).await;
     let mut client = maintenance(first).await;
     let enable = pb::DowngradeRequest { action: DowngradeAction::Enable.into(), version: "3.5".into() };
     let mut of_etcdctl = tonic::Request::new(enable);
@@ -251,7 +247,7 @@ async fn a_saved_state_is_whole_and_is_restored() {
     cluster.members[0].kill();
     cluster.members[0].options.data_dir = target;
     cluster.members[0].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     let found = read(&cluster.members[0], "/saved").await.expect("readable");
     assert_eq!(found.map(|record| record.value), Some("value".into()));
 }

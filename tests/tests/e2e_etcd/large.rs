@@ -7,8 +7,8 @@ use oarlock_proto::etcd::etcdserverpb::{
     response_op, watch_client::WatchClient,
 };
 use oarlock_proto::v1::{self, sessions_client::SessionsClient};
-use oarlock_test_cluster::{Cluster, Oarlock};
-use std::time::{Duration, Instant};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, Oarlock};
+use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
@@ -117,7 +117,7 @@ async fn in_transactions(kv: &mut Kv) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_leader_only_serializable_reads_are_answered() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let survivor = cluster.follower().await;
     let mut kv = kv(&cluster, survivor).await;
     kv.put(put("/s", "1")).await.expect("put");
@@ -244,13 +244,7 @@ async fn a_request_may_be_as_large_as_people_allow() {
     };
     for (fill, member) in [leader, follower].into_iter().enumerate() {
         let (mut kv, key) = (kv(&cluster, member).await, format!("/9/{fill}"));
-        // A new cluster allows large values as soon as all members have reported that they support them.
-        let deadline = Instant::now() + Duration::from_secs(20);
-        while let Err(status) = kv.put(large(key.clone(), fill as u8)).await {
-            assert!(status.message().contains("more than 1.5 MiB"), "{status:?}");
-            assert!(Instant::now() < deadline, "{status:?}");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        kv.put(large(key.clone(), fill as u8)).await.expect("the limit allows it");
         let range = pb::RangeRequest { key: key.into(), ..Default::default() };
         let txn = pb::TxnRequest { success: vec![range_op(range.clone())], ..Default::default() };
         for member in 0..3 {

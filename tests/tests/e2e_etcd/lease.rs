@@ -6,13 +6,11 @@ use oarlock_proto::etcd::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, WatchCreateRequest,
 };
-use oarlock_test_cluster::{Cluster, MemberProcess, call, wait_for_value};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, call, wait_for_value};
 use oarlock_tests::{EtcdWatch, describe, put, read};
 use std::time::{Duration, Instant};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-
-const PATIENCE: Duration = Duration::from_secs(20);
 
 async fn leases(member: &MemberProcess) -> LeaseClient<Channel> {
     LeaseClient::new(member.channel().await.expect("the member serves"))
@@ -23,7 +21,7 @@ async fn grant(member: &MemberProcess, id: i64, ttl: i64) -> Result<LeaseGrantRe
 }
 
 async fn look(member: &MemberProcess, id: i64, keys: bool) -> LeaseTimeToLiveResponse {
-    call(PATIENCE, || async {
+    call(|| async {
         LeaseClient::new(member.channel().await?)
             .lease_time_to_live(LeaseTimeToLiveRequest { id, keys })
             .await
@@ -39,7 +37,7 @@ fn refusal(status: &Status) -> (Code, &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_are_granted_listed_and_revoked() {
-    let cluster = Cluster::start(3, &[]).await;
+    let cluster = Cluster::start(3, &["--election-timeout=8000"]).await;
     let (member, other) = (&cluster.members[0], &cluster.members[1]);
     let own = grant(member, 77, 100).await.expect("granted");
     assert_eq!((own.id, own.ttl, own.error.as_str()), (77, 100, ""));
@@ -50,7 +48,7 @@ async fn leases_are_granted_listed_and_revoked() {
     assert_eq!(refusal(&long), (Code::OutOfRange, "etcdserver: too large lease TTL"));
     assert_eq!(grant(member, 78, 9_000_000_000).await.expect("the longest").ttl, 9_000_000_000);
     let short = grant(member, 0, 0).await.expect("the shortest is given");
-    assert!(short.id > 0 && short.ttl == 2, "{short:?}");
+    assert!(short.id > 0 && short.ttl == 12, "one and a half election timeouts: {short:?}");
 
     put(member, "k1", b"v", 77).await.expect("written");
     put(member, "k2", b"v", 77).await.expect("written");
@@ -96,7 +94,7 @@ async fn timely_keep_alives_are_answered_in_order() {
         let ids: Vec<_> = answers.into_inner().map(|answer| answer.expect("confirmed").id).collect().await;
         (ids, begun.elapsed())
     };
-    let (answered, _) = wait_for_value(PATIENCE, renew_all, |(_, took)| *took < OVERTAKEN_AFTER).await;
+    let (answered, _) = wait_for_value(renew_all, |(_, took)| *took < OVERTAKEN_AFTER).await;
     assert_eq!(answered, asked);
 }
 
@@ -125,7 +123,7 @@ async fn many_keep_alives_are_each_answered_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn looking_is_no_sign_of_life_and_an_expiry_is_one_revision() {
-    let cluster = Cluster::start(3, &[]).await;
+    let cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let member = &cluster.members[cluster.follower().await];
     grant(member, 9, 2).await.expect("granted");
     for key in ["a/1", "a/2", "a/3"] {
@@ -151,7 +149,7 @@ async fn looking_is_no_sign_of_life_and_an_expiry_is_one_revision() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_that_is_kept_alive_outlives_its_leader() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let at = cluster.follower().await;
     grant(&cluster.members[at], 4, 3).await.expect("granted");
     put(&cluster.members[at], "held", b"v", 4).await.expect("written");
@@ -161,7 +159,7 @@ async fn a_lease_that_is_kept_alive_outlives_its_leader() {
             cluster.members[leader].kill();
         }
         let member = &cluster.members[at];
-        let kept = call(PATIENCE, || async {
+        let kept = call(|| async {
             let request = futures::stream::iter([LeaseKeepAliveRequest { id: 4 }]);
             let mut answers =
                 LeaseClient::new(member.channel().await?).lease_keep_alive(request).await?.into_inner();

@@ -2,10 +2,8 @@
 
 use oarlock_proto::etcd::etcdserverpb::auth_client::AuthClient;
 use oarlock_proto::etcd::etcdserverpb::{AuthRoleRevokePermissionRequest, AuthenticateRequest};
-use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking, root};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, Oarlock, eventually_blocking, root};
 use std::time::Duration;
-
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn kept_snapshot(version: &str) -> String {
     root().join(format!("cli/etcd_files/testdata/{version}.db.gz")).display().to_string()
@@ -112,13 +110,12 @@ async fn the_export_drops_nothing_unless_it_is_told_to() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_lease_expires_while_the_cluster_is_frozen() {
-    let cluster = Cluster::start(3, &[]).await;
-    cluster.wait_risen(TIMEOUT).await;
+    let cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let exists = || oarlock.text(&["ls", "/"]).contains("/brief");
 
     // On a busy machine, the lease may end before the freeze.
-    eventually_blocking(TIMEOUT, "the lease is frozen", || {
+    eventually_blocking("the lease is frozen", || {
         oarlock.text(&["etcd", "freeze", "--oarlock", "--undo"]);
         oarlock.text(&["put", "/brief", "1", "--ttl", "2s"]);
         oarlock.text(&["etcd", "freeze", "--oarlock"]);
@@ -128,5 +125,5 @@ async fn no_lease_expires_while_the_cluster_is_frozen() {
     assert!(exists());
 
     oarlock.text(&["etcd", "freeze", "--oarlock", "--undo"]);
-    eventually_blocking(TIMEOUT, "the lease expires", || !exists());
+    eventually_blocking("the lease expires", || !exists());
 }

@@ -9,14 +9,13 @@ use oarlock_proto::etcd::v3electionpb::{
 };
 use oarlock_proto::etcd::v3lockpb::lock_client::LockClient;
 use oarlock_proto::etcd::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
-use oarlock_test_cluster::{Cluster, MemberProcess, eventually};
+use oarlock_test_cluster::{Cluster, MemberProcess, NEVER, PATIENCE, eventually};
 use oarlock_tests::read;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 
-const PATIENCE: Duration = Duration::from_secs(20);
 const QUIET: Duration = Duration::from_millis(400);
 
 /// Opens a connection whose calls have no timeout.
@@ -26,7 +25,7 @@ async fn patient(member: &MemberProcess) -> Channel {
 }
 
 async fn grant(member: &MemberProcess, id: i64) {
-    let request = LeaseGrantRequest { ttl: 60, id };
+    let request = LeaseGrantRequest { ttl: NEVER.as_secs() as i64, id };
     LeaseClient::new(patient(member).await).lease_grant(request).await.expect("granted");
 }
 
@@ -52,8 +51,7 @@ async fn wait_in_line(cluster: &Cluster, at: usize, lease: i64) -> JoinHandle<Re
         tokio::spawn(
             async move { LockClient::new(channel).lock(request).await.map(tonic::Response::into_inner) },
         );
-    eventually(PATIENCE, "the waiter has its key", async || has(cluster, &format!("l/{lease:x}")).await)
-        .await;
+    eventually("the waiter has its key", async || has(cluster, &format!("l/{lease:x}")).await).await;
     waiting
 }
 
@@ -114,18 +112,18 @@ async fn a_caller_that_goes_away_leaves_nothing_behind() {
     let orphan = tokio::spawn(async move {
         LockClient::new(channel).lock(LockRequest { name: "l".into(), lease: 0 }).await
     });
-    eventually(PATIENCE, "there are three leases", async || leases(member).await == 3).await;
+    eventually("there are three leases", async || leases(member).await == 3).await;
     let has_watches = async |count: u32| {
         let metrics = member.http_get("/metrics").await.unwrap_or_default();
         metrics.lines().any(|line| line == format!("oarlock_watches {count}"))
     };
     // One watch is the queue's, and one belongs to the leader's planner of pools.
-    eventually(PATIENCE, "there are two watches", async || has_watches(2).await).await;
+    eventually("there are two watches", async || has_watches(2).await).await;
     waiting.abort();
     orphan.abort();
-    eventually(PATIENCE, "two leases are left", async || leases(member).await == 2).await;
-    eventually(PATIENCE, "the waiter's key is gone", async || !has(&cluster, "l/22").await).await;
-    eventually(PATIENCE, "one watch is left", async || has_watches(1).await).await;
+    eventually("two leases are left", async || leases(member).await == 2).await;
+    eventually("the waiter's key is gone", async || !has(&cluster, "l/22").await).await;
+    eventually("one watch is left", async || has_watches(1).await).await;
     assert!(has(&cluster, "l/21").await, "whoever holds it is not disturbed");
 }
 
@@ -176,7 +174,7 @@ async fn leaders_follow_one_another() {
     let channel = patient(two).await;
     let request = CampaignRequest { name: "e".into(), lease: 0x32, value: "c".into() };
     let second = tokio::spawn(async move { ElectionClient::new(channel).campaign(request).await });
-    eventually(PATIENCE, "the candidate has its key", async || has(&cluster, "e/32").await).await;
+    eventually("the candidate has its key", async || has(&cluster, "e/32").await).await;
     tokio::time::sleep(QUIET).await;
     assert!(!second.is_finished());
     let resign = ResignRequest { leader: Some(first.clone()) };

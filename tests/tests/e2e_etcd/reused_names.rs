@@ -4,7 +4,6 @@ use futures::{StreamExt, stream};
 use oarlock_proto::etcd::etcdserverpb as etcd;
 use oarlock_proto::v1;
 use oarlock_test_cluster::Cluster;
-use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
@@ -111,7 +110,6 @@ async fn write(channel: Channel, kind: &str, name: &str, claim: v1::Claim) -> Re
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_of_another_kind_of_write_is_no_fault_of_the_server() {
     let cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(Duration::from_secs(60)).await;
     let channel = cluster.members[0].channel().await.expect("it listens");
     let lease = etcd::LeaseGrantRequest { ttl: 600, id: 7 };
     etcd::lease_client::LeaseClient::new(channel.clone()).lease_grant(lease).await.expect("it serves");

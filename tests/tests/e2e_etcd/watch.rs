@@ -6,13 +6,12 @@ use oarlock_proto::etcd::etcdserverpb::watch_request::RequestUnion;
 use oarlock_proto::etcd::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use oarlock_test_cluster::{Cluster, MemberProcess, call};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, call};
 use oarlock_tests::{EtcdWatch, describe};
 use std::time::Duration;
 use tonic::Code;
 use tonic::metadata::MetadataMap;
 
-const PATIENCE: Duration = Duration::from_secs(20);
 const QUIET: Duration = Duration::from_millis(400);
 
 fn key(key: &'static str) -> WatchCreateRequest {
@@ -33,8 +32,7 @@ async fn put(member: &MemberProcess, key: &str, value: impl AsRef<[u8]>) -> i64 
         value: value.as_ref().to_vec().into(),
         ..Default::default()
     };
-    let answer =
-        call(PATIENCE, || async { KvClient::new(member.channel().await?).put(request.clone()).await });
+    let answer = call(|| async { KvClient::new(member.channel().await?).put(request.clone()).await });
     answer.await.expect("written").into_inner().header.expect("a header").revision
 }
 
@@ -262,7 +260,7 @@ async fn a_client_that_does_not_read_delays_nobody_and_misses_nothing() {
 /// A member that has lost its quorum regards the leader as lost after a while.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_requires_a_leader_is_told_when_there_is_none() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let mut metadata = MetadataMap::new();
     metadata.insert("hasleader", "true".parse().expect("a value"));
     let mut strict = EtcdWatch::open_with(&cluster.members[0], metadata.clone()).await.expect("it opens");
@@ -276,7 +274,7 @@ async fn who_requires_a_leader_is_told_when_there_is_none() {
     let refused = EtcdWatch::open_with(&cluster.members[0], metadata).await.err().expect("refused");
     assert_eq!((refused.code(), refused.message()), (Code::Unavailable, "etcdserver: no leader"));
     cluster.members[1].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     put(&cluster.members[0], "k", "v").await;
     assert_eq!(describe(&lenient.events(1).await[0]), "put k@2", "the other went on");
 }

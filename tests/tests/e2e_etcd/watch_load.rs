@@ -222,14 +222,14 @@ async fn a_thousand_watches_see_the_history_as_it_is() {
         tokio::time::sleep(Duration::from_secs(3)).await;
         let leader = cluster.leader().await;
         if gentle {
-            cluster.members[leader].stop(Duration::from_secs(10)).await;
+            cluster.members[leader].stop().await;
         } else {
             cluster.members[leader].kill();
         }
         tokio::time::sleep(Duration::from_secs(3)).await;
         cluster.members[leader].start();
     }
-    cluster.wait_ready(Duration::from_secs(30)).await;
+    cluster.wait_ready().await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     tell_stop.send(true).expect("the writers go on");
     let mut acknowledged = History::new();

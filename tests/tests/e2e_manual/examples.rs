@@ -1,14 +1,12 @@
 //! Runs the examples of the client library that demonstrate a behaviour, with three real servers.
 
 use nix::sys::signal::Signal;
-use oarlock_test_cluster::{Cluster, binary, send_signal};
+use oarlock_test_cluster::{Cluster, PATIENCE, binary, send_signal};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 fn example(cluster: &Cluster, name: &str) -> Command {
     let mut command = Command::new(binary(&format!("examples/{name}")));
@@ -149,7 +147,6 @@ async fn a_writer_that_slept_is_refused_by_table_and_log() {
 #[ignore = "takes long"]
 async fn a_program_logs_in_with_the_variables_and_refuses_incomplete_ones() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = oarlock_test_cluster::Oarlock::new(&cluster.endpoints());
     let file = cluster.directory().join("password").display().to_string();
     std::fs::write(&file, "secret").expect("the test's directory is writable");

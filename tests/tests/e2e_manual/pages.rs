@@ -3,6 +3,7 @@
 //! `OARLOCK_PAGES=guides/locks` tests only the pages whose path contains this text. Commas separate several texts.
 
 use super::from_etcd::MIGRATION_PAGE;
+use oarlock_test_cluster::PATIENCE;
 use oarlock_tests::documentation::PageRunner;
 use oarlock_tests::documentation::page::{Page, pages};
 use oarlock_tests::documentation::programs::is_program_body;
@@ -16,8 +17,6 @@ use std::time::{Duration, Instant};
 const EXEMPT_MAX: usize = 3;
 /// Number of pages that are tested concurrently. Each has three members of its own.
 const READERS: usize = 2;
-/// Time within which commands must end, even on a busy machine. The longest is a runbook that rewinds four databases.
-const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Pages that do not run on the recommended installation, each with the reason.
 const ON_OPEN_CLUSTER: &[&str] = &[
@@ -67,7 +66,8 @@ fn start_shell(page: &Page, scratch: &Path) -> Option<PageRunner> {
         installation.runner.typed = 0;
         return Some(installation.runner);
     }
-    let mut reader = match PageRunner::new(&root(), scratch, PATIENCE) {
+    // Some commands are bulk work, such as a runbook that rewinds four databases.
+    let mut reader = match PageRunner::new(&root(), scratch, 3 * PATIENCE) {
         Ok(reader) => reader,
         Err(lacking) => {
             oarlock_skip::skip("namespaces", format!("{}: {lacking}", page.path));

@@ -1,14 +1,11 @@
 //! Checks the lists of the manual against the product: metrics, settings, error messages, and the index of pages.
 
-use oarlock_test_cluster::{Certificates, Cluster, binary, free_ports};
+use oarlock_test_cluster::{Certificates, Cluster, PATIENCE, binary, free_ports};
 use oarlock_tests::documentation::page::pages;
 use oarlock_tests::root;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(root().join(path)).expect("the file is in the tree")

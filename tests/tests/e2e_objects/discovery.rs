@@ -4,13 +4,11 @@ mod full_registry;
 
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
-use oarlock_test_cluster::{Cluster, MemberProcess, free_ports, wait_for_value};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, PATIENCE, free_ports, wait_for_value};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Status, headers and JSON of an HTTP response.
 #[derive(Debug)]
@@ -69,7 +67,7 @@ fn names(answer: &Value) -> Vec<String> {
 /// Repeats a request until `good` accepts the response.
 async fn wait_for_response(member: &MemberProcess, path: &str, good: impl Fn(&Value) -> bool) -> Value {
     let request = async || get(member, path).await;
-    wait_for_value(PATIENCE, request, |answer| answer.status == 200 && good(&answer.body)).await.body
+    wait_for_value(request, |answer| answer.status == 200 && good(&answer.body)).await.body
 }
 
 #[tokio::test]
@@ -361,7 +359,7 @@ async fn a_stream_tells_all_instances_and_then_what_changes() {
 
 #[tokio::test]
 async fn a_member_answers_while_the_others_are_away() {
-    let mut cluster = Cluster::start(3, &[]).await;
+    let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     put(&cluster.members[0], "/web/a", json!({ "address": "10.0.0.1", "ttl": 1 })).await.is(201);
     wait_for_response(&cluster.members[2], "/web", |answer| names(answer) == ["a"]).await;
     cluster.members[0].kill();
@@ -421,7 +419,7 @@ async fn data(port: u16, name: &str, kind: RecordType) -> Vec<String> {
 
 /// Repeats a DNS query until the reply is as expected.
 async fn until_dns(port: u16, name: &str, kind: RecordType, expected: &[&str]) {
-    wait_for_value(PATIENCE, async || data(port, name, kind).await, |found| found == expected).await;
+    wait_for_value(async || data(port, name, kind).await, |found| found == expected).await;
 }
 
 /// Starts members that answer DNS queries, each on a port of its own.
@@ -432,7 +430,7 @@ async fn with_dns(count: usize, flags: &[&str]) -> (Cluster, Vec<u16>) {
         member.options.flags.extend(["--dns-listen".to_owned(), format!("127.0.0.1:{port}")]);
         member.start();
     }
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     (cluster, ports)
 }
 
@@ -516,7 +514,7 @@ async fn a_large_answer_comes_over_tcp_and_garbage_harms_nobody() {
 
 #[tokio::test]
 async fn dns_goes_on_while_the_cluster_does_not() {
-    let (mut cluster, ports) = with_dns(3, &[]).await;
+    let (mut cluster, ports) = with_dns(3, &[DEFAULT_ELECTIONS]).await;
     let body = json!({ "address": "10.0.0.1", "port": 80, "ttl": 1 });
     put(&cluster.members[0], "/web/a", body).await.is(201);
     until_dns(ports[2], "web.service.oarlock.", RecordType::A, &["10.0.0.1"]).await;

@@ -21,7 +21,6 @@ const SHARDS_PER_INSTANCE: usize = 16;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time within which the shards of an expired session must have new owners.
 const REASSIGNED_WITHIN: Duration = Duration::from_secs(5);
-const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Observations of the instances and an observer. Instances are known by their numbers.
 #[derive(Default)]
@@ -43,7 +42,7 @@ impl Fleet {
     }
 
     async fn until(&self, what: &str, check: impl Fn(&FleetRecord) -> bool) {
-        eventually(PATIENCE, what, async || check(&self.record())).await;
+        eventually(what, async || check(&self.record())).await;
     }
 
     /// Starts an instance, which lives as long as the current runtime.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use oarlock_proto::v1::{self, claim_state, shard_state};
 use oarlock_proto::v1::{locks_client::LocksClient, pools_client::PoolsClient};
 use oarlock_proto::v1::{sessions_client::SessionsClient, watch_client::WatchClient};
-use oarlock_test_cluster::Cluster;
+use oarlock_test_cluster::{Cluster, PATIENCE};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,6 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const POOL: Bytes = Bytes::from_static(b"pool");
 
 /// A session that outlives the test without keep-alives.

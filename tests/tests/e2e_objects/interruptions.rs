@@ -5,12 +5,11 @@ use oarlock_client::pool::{Policy, Shards};
 use oarlock_client::recipes::{Barrier, Counter, DoubleBarrier, Latch, MaxRegister, Queue};
 use oarlock_client::registry::Instance;
 use oarlock_client::{Client, Result, Session, all, op};
-use oarlock_test_cluster::Cluster;
+use oarlock_test_cluster::{Cluster, PATIENCE};
 use std::task::Poll;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const POOL: &str = "pool";
 const QUEUE: &str = "/queue";
 
@@ -152,7 +151,7 @@ async fn a_call_that_reports_no_effect_in_an_outage_has_none_afterwards() {
     assert!(!without_effect.is_empty(), "some calls know that they were never sent");
 
     cluster.members[0].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     timeout(PATIENCE, async { while session.put("/after", "").await.is_err() {} })
         .await
         .expect("it writes again");

@@ -4,11 +4,9 @@
 use futures::StreamExt;
 use oarlock_client::{Client, Error, Hold, LossCause, Observed, Session, Token};
 use oarlock_proto::v1::object_refusal::Reason;
-use oarlock_test_cluster::Cluster;
+use oarlock_test_cluster::{Cluster, NEVER, PATIENCE};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 async fn client(cluster: &Cluster) -> Client {
     Client::connect(cluster.endpoints()).await.expect("a member answers")
@@ -31,7 +29,7 @@ async fn kill_leader(cluster: &mut Cluster) {
     cluster.members[leader].kill();
     tokio::time::sleep(Duration::from_secs(3)).await;
     cluster.members[leader].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
 }
 
 /// Returns the tickets of the waiters, in the order of the queue.
@@ -45,13 +43,13 @@ async fn twenty_waiters_are_granted_in_order_while_the_leader_is_killed() {
     const WAITERS: usize = 20;
     let mut cluster = Cluster::start(3, &[]).await;
     let client = client(&cluster).await;
-    let session = session(&client, Duration::from_secs(30)).await;
+    let session = session(&client, NEVER).await;
     let first = session.mutex("fifo").acquire().await.expect("free");
     let order = Arc::new(Mutex::new(Vec::new()));
     let mut tasks = tokio::task::JoinSet::new();
     for number in 0..WAITERS {
         // Half of the waiters share a session, and half have their own.
-        let own = if number % 2 == 0 { session.clone() } else { self::session(&client, PATIENCE).await };
+        let own = if number % 2 == 0 { session.clone() } else { self::session(&client, NEVER).await };
         let waiting = own.mutex("fifo").metadata(number.to_string()).enqueue().await.expect("it waits");
         assert_eq!(waiting.position(), Some(number as u64));
         let (client, order) = (client.clone(), order.clone());
@@ -76,16 +74,16 @@ async fn twenty_waiters_are_granted_in_order_while_the_leader_is_killed() {
     let tokens: Vec<u64> = std::iter::once(token).chain(order.iter().map(|(_, token)| *token)).collect();
     assert!(tokens.is_sorted_by(|one, next| one < next), "tokens rise: {tokens:?}");
     assert_eq!(client.locks().describe("fifo").await.expect("readable"), None, "nothing is left of it");
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_whose_session_dies_vanish_and_those_behind_move_up() {
     let cluster = Cluster::start(1, &[]).await;
     let client = client(&cluster).await;
-    let owner = session(&client, PATIENCE).await;
+    let owner = session(&client, NEVER).await;
     let hold = owner.mutex("a").acquire().await.expect("free");
-    let (dying, closing) = (session(&client, PATIENCE).await, session(&client, PATIENCE).await);
+    let (dying, closing) = (session(&client, NEVER).await, session(&client, NEVER).await);
     let dead = dying.mutex("a").enqueue().await.expect("it waits");
     let closed = closing.mutex("a").enqueue().await.expect("it waits");
     let dropped = owner.mutex("a").enqueue().await.expect("it waits");
@@ -115,7 +113,7 @@ async fn waiters_whose_session_dies_vanish_and_those_behind_move_up() {
 async fn trying_timing_out_weights_and_several_at_once() {
     let cluster = Cluster::start(1, &[]).await;
     let client = client(&cluster).await;
-    let (one, other) = (session(&client, PATIENCE).await, session(&client, PATIENCE).await);
+    let (one, other) = (session(&client, NEVER).await, session(&client, NEVER).await);
 
     let hold = one.mutex("a").metadata("host 1").acquire().await.expect("free");
     let busy = other.mutex("a").try_acquire().await.expect("answered").expect_err("taken");
@@ -179,7 +177,7 @@ async fn is_fenced(client: &Client, token: Token) -> bool {
 async fn losses_have_a_cause_and_stale_tokens_are_refused_everywhere() {
     let cluster = Cluster::start(1, &[]).await;
     let client = client(&cluster).await;
-    let session = session(&client, PATIENCE).await;
+    let session = session(&client, NEVER).await;
     let hold = session.mutex("a").acquire().await.expect("free");
     let token = hold.guard();
     client.put("/guarded", "in time").guard(token.clone()).await.expect("current");
@@ -211,7 +209,7 @@ async fn losses_have_a_cause_and_stale_tokens_are_refused_everywhere() {
     reader.downgrade().await.expect("held");
     reader.set_lock_delay(Duration::from_secs(1)).await.expect("held");
 
-    let brief = self::session(&client, PATIENCE).await;
+    let brief = self::session(&client, NEVER).await;
     let held: Hold = brief.mutex("c").acquire().await.expect("free");
     let lost = held.lost();
     brief.close().await.expect("closed");
@@ -222,7 +220,7 @@ async fn losses_have_a_cause_and_stale_tokens_are_refused_everywhere() {
 async fn a_queue_survives_compaction_of_its_events_and_restarts() {
     let mut cluster = Cluster::start(1, &[]).await;
     let client = client(&cluster).await;
-    let (owner, waiter) = (session(&client, PATIENCE).await, session(&client, PATIENCE).await);
+    let (owner, waiter) = (session(&client, NEVER).await, session(&client, NEVER).await);
     let hold = owner.mutex("a").acquire().await.expect("free");
     let waiting = waiter.mutex("a").enqueue().await.expect("it waits");
     let mut observed = client.election("e").observe();
@@ -233,7 +231,7 @@ async fn a_queue_survives_compaction_of_its_events_and_restarts() {
     cluster.members[0].resume();
     cluster.members[0].kill();
     cluster.members[0].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     let leader = owner.election("e").campaign("me").await.expect("nobody leads");
     hold.release().await.expect("held");
     cluster.compact(0).await;
@@ -254,7 +252,7 @@ async fn value(observed: &mut oarlock_client::Observation) -> Option<String> {
 async fn elections_are_observed_handed_over_and_survive_a_killed_leader() {
     let mut cluster = Cluster::start(3, &[]).await;
     let client = client(&cluster).await;
-    let (one, two) = (session(&client, PATIENCE).await, session(&client, PATIENCE).await);
+    let (one, two) = (session(&client, NEVER).await, session(&client, NEVER).await);
     let mut observed = client.election("e").observe();
     assert_eq!(value(&mut observed).await, None);
     let first = one.election("e").campaign("one").await.expect("nobody leads");
@@ -314,7 +312,7 @@ async fn a_holder_that_stood_still_wakes_up_fenced() {
     let endpoints = cluster.endpoints();
     let holder = std::thread::spawn(move || hold_and_pause(endpoints, &held));
     tokio::task::block_in_place(|| paused.recv()).expect("it holds");
-    let waiter = session(&client, PATIENCE).await;
+    let waiter = session(&client, NEVER).await;
     let waiting = waiter.mutex("a").enqueue().await.expect("it waits");
     assert_eq!(client.locks().why("a").await.expect("readable").edges.len(), 1);
     let next = soon("the grant", waiting.granted()).await.expect("next");

@@ -6,18 +6,17 @@ use futures::StreamExt;
 use oarlock_client::pool::{Assignment, Policy, ShardLoss, Shards, slot_of};
 use oarlock_client::wire::pool_refusal::Reason;
 use oarlock_client::{Client, Error};
-use oarlock_test_cluster::{Cluster, Oarlock, eventually};
+use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, eventually};
 use oarlock_tests::pools::{ActiveWorkers, RouteRecord, Worker};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const TTL: Duration = Duration::from_secs(5);
 const SLOTS: u32 = 16;
 
 /// Waits until the number of shards of each of these members is in this range.
 async fn balanced(active: &ActiveWorkers, names: &[&str], range: std::ops::RangeInclusive<usize>) {
-    eventually(PATIENCE, &format!("{names:?} have {range:?} shards each, of {SLOTS}"), async || {
+    eventually(&format!("{names:?} have {range:?} shards each, of {SLOTS}"), async || {
         let counts = active.counts();
         counts.values().sum::<usize>() == SLOTS as usize
             && counts.len() == names.len()
@@ -34,7 +33,7 @@ async fn settled(
     range: std::ops::RangeInclusive<usize>,
 ) {
     balanced(active, names, range).await;
-    eventually(PATIENCE, "the routes say what the workers do", async || record.agrees_with(active)).await;
+    eventually("the routes say what the workers do", async || record.agrees_with(active)).await;
 }
 
 async fn worker(cluster: &Cluster, name: &str, active: &ActiveWorkers) -> Worker {
@@ -85,7 +84,7 @@ async fn a_fleet_whose_members_come_and_go() {
     settled(&record, &active, &["w1", "w2", "w3", "w5"], 4..=5).await;
     assert_eq!(record.unowned_since(before).len(), 0, "a planned move survives a leader");
     cluster.members[leader].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     let lost: usize =
         [&first, &second, &third, &fifth].map(|one| one.losses.lock().expect("whole").len()).iter().sum();
     assert_eq!(lost, 0, "nobody lost anything");
@@ -135,15 +134,15 @@ async fn orders_tokens_and_routes() {
     assert_eq!(kept.age(), None, "nothing was heard yet");
 
     // Owners must stop their work in time, and take part again when the cluster is back.
-    eventually(PATIENCE, "the validity of the owners ends", async || {
+    eventually("the validity of the owners ends", async || {
         one.handle.owned().is_empty() && two.handle.owned().is_empty()
     })
     .await;
-    eventually(PATIENCE, "the owners stop", async || active.counts().is_empty()).await;
+    eventually("the owners stop", async || active.counts().is_empty()).await;
     for member in &mut cluster.members {
         member.start();
     }
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     balanced(&active, &["w1", "w2"], 1..=15).await;
     kept.wait_for(|routes| routes.age().map(drop)).await;
 }
@@ -155,16 +154,16 @@ async fn orders(client: &Client, active: &ActiveWorkers, one: &Worker, two: &Wor
     let name = String::from_utf8(shard.to_vec()).expect("slots have names of digits");
     let is_with = |worker: &str| active.worker_of(&name).is_some_and(|(owner, _)| owner == worker);
     pools.move_shard("fleet", shard.clone(), "w2".into()).await.expect("a member");
-    eventually(PATIENCE, "the shard is moved", async || is_with("w2")).await;
+    eventually("the shard is moved", async || is_with("w2")).await;
     pools.pin("fleet", shard.clone(), Some("w1".into())).await.expect("a shard");
-    eventually(PATIENCE, "the shard is where it is pinned to", async || is_with("w1")).await;
+    eventually("the shard is where it is pinned to", async || is_with("w1")).await;
     let refused = pools.move_shard("fleet", shard.clone(), "w2".into()).await.expect_err("it is pinned");
     assert!(refused.is_pool_refused(Reason::Step), "{refused}");
     let explained = client.pools().explain("fleet", shard.clone()).await.expect("explained");
     assert_eq!((explained.home.as_ref(), explained.candidates.len()), (b"w1".as_slice(), 2));
     let before = active.worker_of(&name).expect("owned").1;
     pools.force("fleet", shard.clone()).await.expect("a shard");
-    eventually(PATIENCE, "the shard is granted anew", async || {
+    eventually("the shard is granted anew", async || {
         active.worker_of(&name).is_some_and(|(_, epoch)| epoch > before)
     })
     .await;
@@ -183,7 +182,7 @@ async fn fencing(client: &Client, one: &Worker, two: &Worker) {
     client.put("/fenced", "by one").guard(token.clone()).await.expect("the owner writes");
     assert!(client.check_token(&token).await.expect("answered"));
     client.pools().move_shard("fleet", shard.clone(), "w2".into()).await.expect("a member");
-    eventually(PATIENCE, "the shard is moved", async || two.handle.token(&shard).is_ok()).await;
+    eventually("the shard is moved", async || two.handle.token(&shard).is_ok()).await;
     let late = client.put("/fenced", "late").guard(token.clone()).await.expect_err("not the owner any more");
     assert!(late.is_fenced(), "{late}");
     assert!(!client.check_token(&token).await.expect("answered"));
@@ -272,7 +271,7 @@ async fn a_restart_under_the_same_name_waits_for_the_old_session() {
     let _two = worker(&cluster, "w2", &active).await;
     balanced(&active, &["w1", "w2"], 8..=8).await;
     let record = RouteRecord::begin(cluster.endpoints(), "fleet");
-    eventually(PATIENCE, "the routes are known", async || record.owners().len() == SLOTS as usize).await;
+    eventually("the routes are known", async || record.owners().len() == SLOTS as usize).await;
     let owned: Vec<Bytes> = one.handle.owned().shards();
     let before = record.len();
     let until = one.kill();
@@ -312,8 +311,8 @@ async fn the_command_line() {
     let mut command = oarlock.command(&[&arguments[..], &["--", "sh", "-c", &script]].concat());
     let mut joined = oarlock.start(&mut command);
     let status = || oarlock.json(&["pool", "status", "jobs", "--shards"]);
-    eventually(PATIENCE, "one owns everything", async || status()["owned"] == 4).await;
-    eventually(PATIENCE, "it was told", async || lines(&told).len() == 4).await;
+    eventually("one owns everything", async || status()["owned"] == 4).await;
+    eventually("it was told", async || lines(&told).len() == 4).await;
     assert!(lines(&told).iter().all(|line| line["event"] == "assigned" && line["token"].as_u64() > Some(0)));
     let text = oarlock.text(&["pool", "status", "jobs", "--shards"]);
     assert!(text.contains("jobs: 4 slots, 4 owned, 1 members") && text.contains("j1:80"), "{text}");
@@ -324,12 +323,11 @@ async fn the_command_line() {
     let arguments = ["pool", "join", "jobs", "--instance", "j2", "--ttl", "3s", "--answers"];
     let mut command = oarlock.command(&[&arguments[..], &["--", "sh", "-c", answering]].concat());
     let mut other = oarlock.start(&mut command);
-    eventually(PATIENCE, "there are two", async || status()["members"].as_array().map(Vec::len) == Some(2))
-        .await;
+    eventually("there are two", async || status()["members"].as_array().map(Vec::len) == Some(2)).await;
     terminate(&joined);
     let status_code = joined.wait().expect("waited for");
     assert!(status_code.success(), "{status_code:?}: {:?}", lines(&told));
-    eventually(PATIENCE, "the other owns everything", async || {
+    eventually("the other owns everything", async || {
         let now = status();
         now["owned"] == 4 && now["members"][0]["shards"] == 4
     })
@@ -339,7 +337,7 @@ async fn the_command_line() {
     assert!(drained >= 2 && lost == 0, "{:?}", lines(&told));
     other.kill().expect("it runs");
     other.wait().expect("waited for");
-    eventually(PATIENCE, "its session ends", async || status()["owned"] == 0).await;
+    eventually("its session ends", async || status()["owned"] == 0).await;
     oarlock.text(&["pool", "delete", "jobs", "--force"]);
     oarlock.fails(NOT_FOUND, &["pool", "routes", "jobs"]);
 }

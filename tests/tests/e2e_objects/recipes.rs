@@ -16,7 +16,7 @@ use oarlock_client::recipes::{
     Barrier, Counter, DoubleBarrier, Group, Ids, Informer, Latch, MaxRegister, Queue,
 };
 use oarlock_client::{Client, Error, Session, op, prefix};
-use oarlock_test_cluster::{Cluster, eventually};
+use oarlock_test_cluster::{Cluster, PATIENCE, eventually};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -24,7 +24,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(40);
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without interruptions, which is much longer than an election.
 const CALM: Duration = Duration::from_secs(6);
@@ -115,7 +114,7 @@ async fn an_informer_follows_and_never_empties() {
     assert_eq!(numbers.snapshot().len(), 20, "it keeps what it has");
     assert_eq!(numbers.get("/i/00").map(|item| item.value), Some(0));
     assert!(numbers.age().is_some_and(|age| age >= away.elapsed()), "and says how old it is");
-    eventually(PATIENCE, "it says why", async || numbers.failure().is_some()).await;
+    eventually("it says why", async || numbers.failure().is_some()).await;
     cluster.members[alone].start();
     // After a compaction, the informer reports only differences, in any order.
     let (one, two) = (next("a difference", &mut deltas).await, next("another", &mut deltas).await);
@@ -125,10 +124,7 @@ async fn an_informer_follows_and_never_empties() {
         matches!(&changed, Delta::Upsert { item, previous: Some(_) } if item.value == 100),
         "{changed:?}"
     );
-    eventually(PATIENCE, "it is current", async || {
-        numbers.age().is_some_and(|age| age < Duration::from_secs(6))
-    })
-    .await;
+    eventually("it is current", async || numbers.age().is_some_and(|age| age < Duration::from_secs(6))).await;
     assert!(numbers.failure().is_none());
 
     cluster.members.iter_mut().for_each(oarlock_test_cluster::MemberProcess::kill);
@@ -763,12 +759,12 @@ async fn roll_out(client: &Client, document: &Document<Limits>) {
         Err(DocumentError::Staged { percent: 50.0, .. })
     ));
     document.widen(100.0).await.expect("widened");
-    eventually(PATIENCE, "all use the candidate", async || candidates() == 10).await;
+    eventually("all use the candidate", async || candidates() == 10).await;
     document.abort().await.expect("aborted");
-    eventually(PATIENCE, "none does", async || candidates() == 0).await;
+    eventually("none does", async || candidates() == 0).await;
     document.stage(Limits { rate: 500 }, 0.0, "erin", "again").await.expect("staged");
     document.promote().await.expect("promoted");
-    eventually(PATIENCE, "all use it", async || candidates() == 10).await;
+    eventually("all use it", async || candidates() == 10).await;
     assert_eq!(document.read().await.expect("read").value.rate, 500);
     assert!(matches!(limits(client).widen(101.0).await, Err(DocumentError::Client(Error::Invalid { .. }))));
 }
@@ -780,7 +776,7 @@ async fn keeps_the_last_good_value(cluster: &mut Cluster, client: &Client, docum
     // Another process writes without validation.
     let careless: Document<Limits> = Document::new(client, "/c/limits");
     careless.put(Limits { rate: 0 }, "mallory", "").await.expect("put");
-    eventually(PATIENCE, "it is noticed", async || !here.refused().is_empty()).await;
+    eventually("it is noticed", async || !here.refused().is_empty()).await;
     assert_eq!(here.value().expect("kept"), before);
     cluster.members.iter_mut().for_each(oarlock_test_cluster::MemberProcess::kill);
     assert_eq!(here.value().expect("kept"), before, "without a cluster, too");
@@ -903,7 +899,7 @@ async fn a_singleton_runs_in_one_process_at_a_time() {
             Ok::<(), Error>(())
         }
     });
-    eventually(PATIENCE, "it leads", async || token(&polite).is_some()).await;
+    eventually("it leads", async || token(&polite).is_some()).await;
     polite.stop().await;
     assert!(soon("the end", heard).await.expect("it was told"), "it ends under its own lead");
 }

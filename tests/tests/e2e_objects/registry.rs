@@ -4,7 +4,9 @@
 use nix::sys::signal::Signal;
 use oarlock_client::registry::{Check, Instance, Registration, RegistrationState, Resolver};
 use oarlock_client::{Client, Error};
-use oarlock_test_cluster::{Cluster, Oarlock, eventually, free_ports, send_signal};
+use oarlock_test_cluster::{
+    Cluster, DEFAULT_ELECTIONS, Oarlock, PATIENCE, eventually, free_ports, send_signal,
+};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -17,7 +19,6 @@ use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const NOT_FOUND: i32 = 3;
 const CONDITION: i32 = 4;
 
@@ -87,7 +88,7 @@ async fn a_registrant_that_dies_is_gone_within_its_timeout() {
     let flags = ["--ttl", "2s", "--port", "8080", "--zone", "a", "--tag", "v2", "--drain", "0s"];
     let mut first = Registrant::start(&oarlock, "1", &flags);
     let mut second = Registrant::start(&oarlock, "2", &flags);
-    eventually(PATIENCE, "both are resolved", async || usable(&resolver) == ["1", "2"]).await;
+    eventually("both are resolved", async || usable(&resolver) == ["1", "2"]).await;
     let picked = resolver.pick().expect("two are there");
     assert_eq!((picked.authority().as_str(), picked.record().zone.as_str()), ("127.0.0.1:8080", "a"));
     let listed = oarlock.json(&["service", "ls"]);
@@ -96,14 +97,14 @@ async fn a_registrant_that_dies_is_gone_within_its_timeout() {
     oarlock.fails(NOT_FOUND, &["service", "resolve", "web", "--tag", "v3"]);
 
     first.signal(Signal::SIGKILL);
-    let took = eventually(PATIENCE, "the killed one is gone", async || usable(&resolver) == ["2"]).await;
+    let took = eventually("the killed one is gone", async || usable(&resolver) == ["2"]).await;
     // This allows for the timeout, the leader's interval of checks, and a busy machine, but the instance must not
     // vanish at once.
     assert!(took > ttl / 2 && took < ttl + Duration::from_secs(4), "{took:?}");
     assert_eq!(first.exit_code(), None, "it ended by the signal");
 
     second.signal(Signal::SIGTERM);
-    let took = eventually(PATIENCE, "the stopped one is gone", async || usable(&resolver).is_empty()).await;
+    let took = eventually("the stopped one is gone", async || usable(&resolver).is_empty()).await;
     assert!(took < ttl, "it deregistered: {took:?}");
     assert_eq!(second.exit_code(), Some(0));
     assert!(resolver.table().instances.is_empty());
@@ -119,31 +120,31 @@ async fn checks_and_operators_decide_who_is_resolved() {
     let address = listener.local_addr().expect("bound");
     let check = format!("tcp={address}");
     let _checked = Registrant::start(&oarlock, "1", &["--check", &check, "--check-every", "100ms"]);
-    eventually(PATIENCE, "its check passes", async || usable(&resolver) == ["1"]).await;
+    eventually("its check passes", async || usable(&resolver) == ["1"]).await;
     drop(listener);
-    eventually(PATIENCE, "its check fails", async || usable(&resolver).is_empty()).await;
+    eventually("its check fails", async || usable(&resolver).is_empty()).await;
     oarlock.fails(NOT_FOUND, &["service", "resolve", "web"]);
     let all = oarlock.json(&["service", "resolve", "web", "--all"]);
     assert_eq!(all["health"], "critical");
     assert!(all["health_reason"].as_str().is_some_and(|reason| reason.contains("refused")), "{all}");
     let _again = std::net::TcpListener::bind(address).expect("the port is free again");
-    eventually(PATIENCE, "its check passes again", async || usable(&resolver) == ["1"]).await;
+    eventually("its check passes again", async || usable(&resolver) == ["1"]).await;
 
     // An override by an operator must win over all checks until it is removed.
     let said = oarlock.json(&["service", "health", "web", "1", "draining", "--reason", "maintenance"]);
     assert_eq!((&said["health"], &said["before"]), (&"draining".into(), &"passing".into()));
-    eventually(PATIENCE, "it drains", async || usable(&resolver).is_empty()).await;
+    eventually("it drains", async || usable(&resolver).is_empty()).await;
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(resolver.table().instances[0].record.health_reason, "maintenance");
     oarlock.text(&["service", "health", "web", "1", "passing"]);
-    eventually(PATIENCE, "it is used again", async || usable(&resolver) == ["1"]).await;
+    eventually("it is used again", async || usable(&resolver) == ["1"]).await;
 
     // Reports keep a `ttl` check passing. Without reports, the check must fail.
     let _reported = Registrant::start(&oarlock, "2", &["--check", "ttl=1500ms"]);
     assert_eq!(usable(&resolver), ["1"], "nothing was reported yet");
     oarlock.text(&["service", "health", "web", "2", "passing"]);
-    eventually(PATIENCE, "it reported", async || usable(&resolver) == ["1", "2"]).await;
-    eventually(PATIENCE, "it is silent", async || usable(&resolver) == ["1"]).await;
+    eventually("it reported", async || usable(&resolver) == ["1", "2"]).await;
+    eventually("it is silent", async || usable(&resolver) == ["1"]).await;
     oarlock.fails(NOT_FOUND, &["service", "health", "web", "3", "passing"]);
 }
 
@@ -161,14 +162,14 @@ async fn of_two_that_register_the_same_the_later_one_stays() {
     // If an operator closes the session, the client must open another one and register the same record again.
     oarlock.text(&["session", "close", &second.session.to_string()]);
     let resolver = resolver(&client, "web").await;
-    eventually(PATIENCE, "it registers again", async || usable(&resolver) == ["1"]).await;
+    eventually("it registers again", async || usable(&resolver) == ["1"]).await;
     let key = client.get("/oarlock/services/web/1").await.expect("it serves").expect("registered");
     assert_ne!(key.owner, second.session);
 
     oarlock.text(&["service", "deregister", "web", "1"]);
     assert_eq!(second.exit_code(), Some(CONDITION), "it was removed");
     oarlock.fails(NOT_FOUND, &["service", "deregister", "web", "1"]);
-    eventually(PATIENCE, "nobody registers it again", async || usable(&resolver).is_empty()).await;
+    eventually("nobody registers it again", async || usable(&resolver).is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -180,12 +181,12 @@ async fn a_command_runs_while_it_is_registered_and_drains_before_it_stops() {
     let script = "trap 'exit 7' TERM; while :; do sleep 0.05; done";
     let flags = ["--drain", "1s", "--", "sh", "-c", script];
     let mut registrant = Registrant::start(&oarlock, "1", &flags);
-    eventually(PATIENCE, "it is there", async || usable(&resolver) == ["1"]).await;
+    eventually("it is there", async || usable(&resolver) == ["1"]).await;
     registrant.signal(Signal::SIGTERM);
-    eventually(PATIENCE, "it drains", async || usable(&resolver).is_empty()).await;
+    eventually("it drains", async || usable(&resolver).is_empty()).await;
     assert_eq!(resolver.table().instances.len(), 1, "it finishes what it has");
     assert_eq!(registrant.exit_code(), Some(7), "the command's own code");
-    eventually(PATIENCE, "it is gone", async || resolver.table().instances.is_empty()).await;
+    eventually("it is gone", async || resolver.table().instances.is_empty()).await;
     let quick = oarlock.run(&["service", "register", "web", "2", "--", "sh", "-c", "exit 5"]);
     assert_eq!(quick.code, 5, "{quick:?}");
     oarlock.fails(2, &["service", "register", "Web", "1"]);
@@ -194,18 +195,15 @@ async fn a_command_runs_while_it_is_registered_and_drains_before_it_stops() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resolver_keeps_answering_while_the_cluster_is_away() {
-    let cluster = Cluster::start(3, &[]).await;
+    let cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let client = client(&cluster).await;
     let file = cluster.directory().join("web.json");
     let register = client.registry().register("web", "1", Instance::new("127.0.0.1", 80));
     let registration = register.timeout(Duration::from_secs(2)).start().await.expect("it registers");
     let builder = client.registry().resolver("web").persist(file.clone());
     let resolver = builder.start().await.expect("it resolves");
-    eventually(PATIENCE, "it is there", async || usable(&resolver) == ["1"]).await;
-    eventually(PATIENCE, "the table is saved", async || {
-        std::fs::read(&file).is_ok_and(|text| text.len() > 100)
-    })
-    .await;
+    eventually("it is there", async || usable(&resolver) == ["1"]).await;
+    eventually("the table is saved", async || std::fs::read(&file).is_ok_and(|text| text.len() > 100)).await;
 
     cluster.members.iter().for_each(|member| member.pause());
     // Wait for longer than the session timeout and all timeouts of the watch.
@@ -226,19 +224,18 @@ async fn a_resolver_keeps_answering_while_the_cluster_is_away() {
     assert!(matches!(without, Error::NotProposed { .. }), "{without:?}");
 
     cluster.members.iter().for_each(|member| member.resume());
-    eventually(PATIENCE, "the table is confirmed again", async || resolver.age() < Duration::from_secs(3))
-        .await;
+    eventually("the table is confirmed again", async || resolver.age() < Duration::from_secs(3)).await;
     // Finally, the instance must be registered, whether or not its session has survived.
     let is_registered = || matches!(registration.state(), RegistrationState::Registered { .. });
-    eventually(PATIENCE, "it is registered", async || is_registered() && usable(&resolver) == ["1"]).await;
-    eventually(PATIENCE, "the restarted one follows", async || !restarted.table().is_remembered).await;
+    eventually("it is registered", async || is_registered() && usable(&resolver) == ["1"]).await;
+    eventually("the restarted one follows", async || !restarted.table().is_remembered).await;
     registration.set_weight(7).await.expect("it serves");
     for resolver in [&resolver, &restarted] {
         let weight = || resolver.usable().first().map(|listed| listed.record.weight);
-        eventually(PATIENCE, "news arrives", async || weight() == Some(7)).await;
+        eventually("news arrives", async || weight() == Some(7)).await;
     }
     registration.deregister().await.expect("it serves");
-    eventually(PATIENCE, "it is gone", async || resolver.pick().is_none()).await;
+    eventually("it is gone", async || resolver.pick().is_none()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -263,25 +260,25 @@ async fn an_agent_keeps_several_services() {
     oarlock.text(&["agent", "--config", &path, "--dry-run"]);
     let child = oarlock.start(&mut oarlock.command(&["agent", "--config", &path]));
     let mut agent = Registrant { child, session: 0 };
-    eventually(PATIENCE, "the checked one is used", async || usable(&web) == ["1"]).await;
-    eventually(PATIENCE, "the other one is known", async || mail.table().instances.len() == 1).await;
+    eventually("the checked one is used", async || usable(&web) == ["1"]).await;
+    eventually("the other one is known", async || mail.table().instances.len() == 1).await;
     assert!(mail.pick().is_none(), "nothing was reported yet");
     assert_eq!(put(port, "/v1/services/mail/1/passing").await, 204);
-    eventually(PATIENCE, "it reported", async || usable(&mail) == ["1"]).await;
+    eventually("it reported", async || usable(&mail) == ["1"]).await;
     assert_eq!(put(port, "/v1/services/mail/1/critical").await, 204);
-    eventually(PATIENCE, "it reported trouble", async || mail.pick().is_none()).await;
+    eventually("it reported trouble", async || mail.pick().is_none()).await;
     assert_eq!(put(port, "/v1/services/news/1/passing").await, 404);
     assert_eq!(put(port, "/v1/services/mail/1/fine").await, 400);
     for session in oarlock.json_lines(&["session", "ls"]) {
         oarlock.text(&["session", "close", &session["session"].to_string()]);
     }
-    eventually(PATIENCE, "both are registered again", async || {
+    eventually("both are registered again", async || {
         usable(&web) == ["1"] && mail.table().instances.len() == 1
     })
     .await;
     agent.signal(Signal::SIGTERM);
     assert_eq!(agent.exit_code(), Some(0));
-    eventually(PATIENCE, "both are gone", async || {
+    eventually("both are gone", async || {
         web.table().instances.is_empty() && mail.table().instances.is_empty()
     })
     .await;
@@ -409,21 +406,21 @@ async fn a_balanced_channel_keeps_serving_while_instances_come_go_and_die() {
     let count = |name: &str| served.lock().expect("no panic").get(name).copied().unwrap_or(0);
     let mut a = Server::start(cluster.endpoints(), "a").await;
     let b = Server::start(cluster.endpoints(), "b").await;
-    eventually(PATIENCE, "both serve", async || count("a") > 50 && count("b") > 50).await;
+    eventually("both serve", async || count("a") > 50 && count("b") > 50).await;
     let total = || served.lock().expect("no panic").values().sum::<usize>();
 
     a.kill();
     let (dead, before) = (count("a"), total());
-    eventually(PATIENCE, "the other one serves", async || total() > before + 200).await;
+    eventually("the other one serves", async || total() > before + 200).await;
     assert!(count("a") <= dead + 4, "calls that were answered as it died");
 
     let c = Server::start(cluster.endpoints(), "c").await;
-    eventually(PATIENCE, "the new one serves", async || count("c") > 50).await;
+    eventually("the new one serves", async || count("c") > 50).await;
     b.registration().drain().await.expect("it serves");
-    eventually(PATIENCE, "the resolver knows", async || usable(&resolver) == ["c"]).await;
+    eventually("the resolver knows", async || usable(&resolver) == ["c"]).await;
     tokio::time::sleep(Duration::from_millis(300)).await;
     let (drained, before) = (count("b"), total());
-    eventually(PATIENCE, "the new one serves alone", async || total() > before + 100).await;
+    eventually("the new one serves alone", async || total() > before + 100).await;
     assert_eq!(count("b"), drained);
 
     stop.send_replace(true);

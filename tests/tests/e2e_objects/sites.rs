@@ -8,10 +8,9 @@ use oarlock_client::{Client, Error, LossCause, Session, compare, op, prefix};
 use oarlock_proto::etcd::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, lease_client::LeaseClient,
 };
-use oarlock_test_cluster::{Cluster, Oarlock, eventually, wait_for_sites};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, Oarlock, PATIENCE, eventually, wait_for_sites};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Position of the member of the first site, and of that of the second.
 const A: usize = 0;
 const B: usize = 1;
@@ -27,7 +26,7 @@ struct SitesWithClients {
 
 impl SitesWithClients {
     async fn start() -> Self {
-        let mut cluster = Cluster::start(1, &[]).await;
+        let mut cluster = Cluster::start(1, &[DEFAULT_ELECTIONS]).await;
         let builder = Client::builder().deadline(PATIENCE);
         let at_a = builder.clone().connect(cluster.endpoints()).await.expect("it serves");
         cluster.add_second_site(&at_a).await;
@@ -139,7 +138,7 @@ async fn clients_learn_whether_they_saw_what_a_failover_has_lost() {
         }
     })
     .await;
-    eventually(PATIENCE, "the resolver has the instance", async || resolver.pick().is_some()).await;
+    eventually("the resolver has the instance", async || resolver.pick().is_some()).await;
 
     // The first site comes back alone, and has not heard of the failover.
     sites.cluster.members[B].kill();
@@ -163,7 +162,7 @@ async fn holders_get_no_promise_during_the_pause_and_new_tokens_after_it() {
     let mut member = session.pool("pool").join("me").start().await.expect("joined");
     let (owned, routes) = (member.owned().clone(), client.pool("pool").routes().await.expect("it exists"));
     tokio::spawn(async move { while member.next().await.is_some() {} });
-    eventually(PATIENCE, "the shard is assigned", async || owned.contains("0")).await;
+    eventually("the shard is assigned", async || owned.contains("0")).await;
     let mut leases = LeaseClient::new(sites.cluster.members[B].channel().await.expect("it listens"));
     let lease =
         leases.lease_grant(LeaseGrantRequest { ttl: 60, id: 0 }).await.expect("granted").into_inner().id;
@@ -194,7 +193,7 @@ async fn holders_get_no_promise_during_the_pause_and_new_tokens_after_it() {
     let is_new = |token: &oarlock_client::Result<oarlock_client::Token>| {
         token.as_ref().is_ok_and(|token| timeline_of(token.revision) == 1)
     };
-    eventually(PATIENCE, "all tokens are new", async || {
+    eventually("all tokens are new", async || {
         session.valid_until() > promised && tokens().iter().all(is_new)
     })
     .await;
@@ -202,8 +201,7 @@ async fn holders_get_no_promise_during_the_pause_and_new_tokens_after_it() {
         client.put("/guarded", "").guard(token.expect("held")).await.expect("the new token is current");
     }
     assert!(client.put("/guarded", "").guard(old).await.is_err_and(|error| error.is_fenced()));
-    eventually(PATIENCE, "the routes follow", async || timeline_of(routes.version()) == timeline_of(written))
-        .await;
+    eventually("the routes follow", async || timeline_of(routes.version()) == timeline_of(written)).await;
     lock.release().await.expect("it was held all the time");
 }
 

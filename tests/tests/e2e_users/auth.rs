@@ -11,11 +11,9 @@ use oarlock_proto::etcd::etcdserverpb::watch_client::WatchClient;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use oarlock_proto::v1;
 use oarlock_test_cluster::{Cluster, call, wait_for_value};
-use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const NO_TOKEN: &str = "etcdserver: user name is empty";
 const DENIED: &str = "etcdserver: permission denied";
 const BAD_TOKEN: &str = "etcdserver: invalid auth token";
@@ -51,7 +49,7 @@ impl Door {
     }
 
     async fn put(&self, key: &str) -> Result<(), Status> {
-        call(PATIENCE, || async {
+        call(|| async {
             let request = pb::PutRequest { key: key.to_owned().into(), ..Default::default() };
             KvClient::new(self.channel.clone()).put(self.ask(request)).await
         })
@@ -216,7 +214,7 @@ async fn what_is_revoked_is_gone_at_once_at_every_member() {
     // Users and tokens must survive a restart of all members.
     cluster.members.iter_mut().for_each(|member| member.kill());
     cluster.members.iter_mut().for_each(|member| member.start());
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     refused(Door::to(&cluster, 1, None).await.put("/own/a").await, Code::InvalidArgument, NO_TOKEN);
     let hers = Door::to(&cluster, 1, Some(&alice)).await;
     refused(hers.put("/own/a").await, Code::PermissionDenied, DENIED);
@@ -333,7 +331,7 @@ async fn wrong_passwords_are_logged_without_telling_them() {
     let answer = member.http_post("/v3/auth/authenticate", json).await.expect("an answer");
     assert!(answer.contains("authentication failed"), "{answer}");
     let has_both = |log: &String| log.matches("login refused").count() >= 2;
-    let log = wait_for_value(PATIENCE, async || member.log_since_start(), has_both).await;
+    let log = wait_for_value(async || member.log_since_start(), has_both).await;
     let refused: Vec<&str> = log.lines().filter(|line| line.contains("login refused")).collect();
     assert_eq!(refused.len(), 2, "{log}");
     assert!(

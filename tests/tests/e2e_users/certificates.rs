@@ -4,9 +4,6 @@
 use oarlock_proto::etcd::etcdserverpb::{self as pb, kv_client::KvClient, watch_client::WatchClient};
 use oarlock_test_cluster::{Certificates, Cluster, CommandOutput, Oarlock, binary};
 use std::process::Command;
-use std::time::Duration;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Runs `openssl` in the directory of the certificates. Arguments are separated by spaces.
 fn openssl(files: &Certificates, line: &str) {
@@ -126,7 +123,6 @@ async fn certificates_of_other_tools_name_their_user_or_are_refused_with_the_cau
     flags.extend(files.flags(&[("--trusted-ca-file", "both.crt"), ("--client-crl-file", "revoked.crl")]));
     flags.extend(["--client-cert-auth=true".into(), "--bcrypt-cost=4".into()]);
     let cluster = Cluster::start(1, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
-    cluster.wait_risen(PATIENCE).await;
     let member = &cluster.members[0];
     let as_root = |line: &str| {
         let ran = run_as(&files, &cluster, "root", line);
@@ -245,7 +241,6 @@ fn keys_of_other_tools_are_taken_or_refused_with_the_cause() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn root_is_not_locked_out() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let refused = |arguments: &[&str], why: &str| {
         let ran = oarlock.run(arguments);

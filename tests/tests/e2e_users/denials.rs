@@ -2,11 +2,9 @@
 
 use oarlock_client::op;
 use oarlock_proto::v1::{KeepAliveRequest, sessions_client::SessionsClient};
-use oarlock_test_cluster::{Certificates, Cluster, CommandOutput, Oarlock, binary};
+use oarlock_test_cluster::{Certificates, Cluster, CommandOutput, Oarlock, PATIENCE, binary};
 use std::process::Command;
-use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const NOT_FOUND: i32 = 3;
 const REFUSED: i32 = 5;
 
@@ -22,7 +20,6 @@ impl RootShell {
         let mut flags = files.of_all();
         flags.push("--bcrypt-cost=4".into());
         let cluster = Cluster::start(1, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
-        cluster.wait_risen(PATIENCE).await;
         let shell = Self { files, cluster };
         shell.succeeds("oarlock auth add root --role root --no-password");
         shell.succeeds("echo secret | oarlock auth add app --new-password-file -");

@@ -11,7 +11,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const NOT_FOUND: i32 = 3;
 const REFUSED: i32 = 5;
 
@@ -53,14 +52,12 @@ const ROOT: &str = "--user=root:root-password";
 
 /// Waits until the session that owns this key has ended.
 async fn is_gone(client: &Client, key: &'static str) {
-    eventually(PATIENCE, "the session ends", async || client.get(key).await.expect("its own").is_none())
-        .await;
+    eventually("the session ends", async || client.get(key).await.expect("its own").is_none()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_change_of_a_key_names_its_user() {
     let mut cluster = Cluster::start(3, &["--bcrypt-cost=4"]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     oarlock.text(&["put", "/app/limit", "0"]);
     let mut auth = turn_on(&cluster.members[0]).await;
@@ -117,10 +114,10 @@ async fn every_change_of_a_key_names_its_user() {
 
     // The history is a part of the replicated state, so it must survive a restart.
     let before = who(&["--prefix", "/app/"]);
-    for member in &mut cluster.members {
-        member.replace(None, PATIENCE).await;
+    for position in 0..3 {
+        cluster.members[position].replace(None).await;
+        cluster.wait_ready().await;
     }
-    cluster.wait_ready(PATIENCE).await;
     assert_eq!(who(&["--prefix", "/app/"]), before);
 
     let refused = oarlock.fails(REFUSED, &[APP, "history", "/secret"]);
@@ -152,8 +149,8 @@ async fn the_audit_log_says_who_did_what_by_every_door() {
     let flags = ["--audit-log".to_owned(), path.to_string_lossy().into_owned()];
     cluster.members[0].options.flags.extend(flags);
     cluster.members[0].start();
-    cluster.wait_ready(PATIENCE).await;
-    cluster.wait_risen(PATIENCE).await;
+    cluster.wait_ready().await;
+    cluster.wait_risen().await;
     let member = &cluster.members[0];
     let mut auth = turn_on(member).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -227,7 +224,7 @@ async fn the_audit_log_says_who_did_what_by_every_door() {
 async fn a_member_whose_audit_log_cannot_be_written_says_so() {
     let mut cluster = Cluster::prepare(1, &["--audit-log", "/no/such/directory/audit.log"]);
     cluster.members[0].start();
-    assert_eq!(cluster.members[0].wait_exit(PATIENCE).await, Some(1));
+    assert_eq!(cluster.members[0].wait_exit().await, Some(1));
     let log = cluster.members[0].log();
     assert!(log.contains("--audit-log") && log.contains("/no/such/directory/audit.log"), "{log}");
 }

@@ -4,7 +4,7 @@ use futures::StreamExt;
 use oarlock_client::{Client, Credentials, Error, SessionState, WatchItem, prefix};
 use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, binary, eventually, free_ports};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE, binary, eventually, free_ports};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use tonic::Request;
 use tonic::transport::Channel;
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// Exit code of `oarlock` if a request is refused.
 const REFUSED: i32 = 5;
 
@@ -293,7 +292,7 @@ async fn the_command_line_says_who_calls() {
     let config = config.display().to_string();
     let mut agent =
         oarlock.start(&mut oarlock.command(&["--user", "root:secret", "agent", "--config", &config]));
-    eventually(PATIENCE, "the agent registers its service", async || {
+    eventually("the agent registers its service", async || {
         oarlock.text(&["--user", "root:secret", "service", "ls"]).contains("web")
     })
     .await;

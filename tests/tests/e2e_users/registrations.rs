@@ -4,11 +4,8 @@ use futures::{StreamExt, future::ready};
 use oarlock_client::registry::{Health, Instance, RegistrationState};
 use oarlock_client::wire::permission::{Kind, Right};
 use oarlock_client::{Client, Credentials, prefix};
-use oarlock_test_cluster::Cluster;
-use std::time::Duration;
+use oarlock_test_cluster::{Cluster, PATIENCE};
 use tokio::time::timeout;
-
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn client_of(cluster: &Cluster, user: &str) -> Client {
     let builder = Client::builder().credentials(Credentials::password(user, "secret"));
@@ -28,7 +25,7 @@ async fn a_registration_takes_over_from_an_earlier_process_after_its_first_write
     let permit = |right| root.grant_permission("app", right, Kind::Key, prefix("/oarlock/services/web/"));
     permit(Right::Read).await.expect("granted");
     root.enable_auth().await.expect("there is a root");
-    let earlier = root.registry().register("web", "1", Instance::new("10.0.0.1", 80)).timeout(TIMEOUT);
+    let earlier = root.registry().register("web", "1", Instance::new("10.0.0.1", 80)).timeout(PATIENCE);
     let _earlier = earlier.start().await.expect("registered");
 
     let app = client_of(&cluster, "app").await;
@@ -37,13 +34,13 @@ async fn a_registration_takes_over_from_an_earlier_process_after_its_first_write
     // The first state is the initial one. Each further one is the end of an attempt, or a later state if some were
     // skipped.
     let attempts =
-        timeout(TIMEOUT, later.states().take(3).collect::<Vec<_>>()).await.expect("it tries again");
+        timeout(PATIENCE, later.states().take(3).collect::<Vec<_>>()).await.expect("it tries again");
     let is_pending = |state: &RegistrationState| matches!(state, RegistrationState::Pending { .. });
     assert!(attempts.iter().all(is_pending), "{attempts:?}");
 
     permit(Right::ReadWrite).await.expect("granted");
     let mut settled = later.states().skip_while(|state| ready(is_pending(state)));
-    let settled = timeout(TIMEOUT, settled.next()).await.expect("it tries again");
+    let settled = timeout(PATIENCE, settled.next()).await.expect("it tries again");
     assert!(matches!(settled, Some(RegistrationState::Registered { .. })), "{settled:?}");
 }
 
@@ -64,7 +61,7 @@ async fn an_operator_moves_traffic_between_instances_of_other_users() {
     for site in ["a", "b"] {
         let registry = client_of(&cluster, site).await.registry();
         let register = registry.register("orders", site, Instance::new("10.0.0.1", 80)).target(site);
-        registrations.push(register.timeout(TIMEOUT).start().await.expect("registered"));
+        registrations.push(register.timeout(PATIENCE).start().await.expect("registered"));
     }
     let owners = async || -> Vec<u64> {
         let page = root.range(prefix("/oarlock/services/")).await.expect("root may read");

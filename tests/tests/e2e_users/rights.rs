@@ -2,14 +2,13 @@
 //! The processes are real.
 
 use super::scene::{
-    Caller, Door, Operator, PATIENCE, Proof, Scene, http, is_refusal, methods, needs_login, path, signed,
-    watch_of,
+    Caller, Door, Operator, Proof, Scene, http, is_refusal, methods, needs_login, path, signed, watch_of,
 };
 use futures::StreamExt;
 use oarlock_client::{Client, Credentials, WatchItem, prefix};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
 use oarlock_proto::v1;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tonic::Status;
@@ -377,7 +376,6 @@ async fn range(member: &MemberProcess, key: &str, token: &str) -> Result<(), Sta
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_end_all_at_once_while_clients_go_on() {
     let cluster = Cluster::start(3, &["--bcrypt-cost=4"]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     assert!(oarlock.fails(REFUSED, &["auth", "rotate"]).contains("not enabled"));
     let operator = Operator::of(&cluster.members[0]).await;
@@ -423,7 +421,6 @@ async fn tokens_end_all_at_once_while_clients_go_on() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_knows_the_users_and_not_their_tokens() {
     let mut cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
-    cluster.wait_risen(PATIENCE).await;
     let operator = Operator::of(&cluster.members[0]).await;
     let token = operator.log_in("root").await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -440,7 +437,7 @@ async fn a_restored_cluster_knows_the_users_and_not_their_tokens() {
     cluster.members[0].kill();
     cluster.members[0].options.data_dir = restored;
     cluster.members[0].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     let member = &cluster.members[0];
     assert!(range(member, "/", &token).await.is_err(), "it was given out elsewhere");
     let operator = Operator { auth: AuthClient::new(member.channel().await.expect("it listens")) };
@@ -453,7 +450,6 @@ async fn a_restored_cluster_knows_the_users_and_not_their_tokens() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_named_request_happens_once_although_authentication_is_switched() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
-    cluster.wait_risen(PATIENCE).await;
     let mut operator = Operator::of(&cluster.members[0]).await;
     let channel = cluster.members[0].channel().await.expect("it listens");
     let add = async |name: &'static str, token: Option<&str>| {

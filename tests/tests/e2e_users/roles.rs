@@ -8,18 +8,14 @@ use serde_json::json;
 use std::time::Duration;
 use tonic::Request;
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const LOCAL: i32 = 1;
 const USAGE: i32 = 2;
 const NOT_FOUND: i32 = 3;
 const REFUSED: i32 = 5;
 const ROOT: &str = "--user=root:root";
 
-/// Starts a member, and waits until it allows all features of this release.
 async fn member() -> Cluster {
-    let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
-    cluster.wait_risen(PATIENCE).await;
-    cluster
+    Cluster::start(1, &["--bcrypt-cost=4"]).await
 }
 
 /// Adds a user whose password is its name.

@@ -1,9 +1,10 @@
 //! Tests that operators can order a failover while no leader exists, that nobody else can, and that it is recorded.
 
 use oarlock_client::{Client, Credentials};
-use oarlock_test_cluster::{Certificates, Cluster, Oarlock, complete_lines, wait_for_sites, wait_for_value};
+use oarlock_test_cluster::{
+    Certificates, Cluster, DEFAULT_ELECTIONS, Oarlock, complete_lines, wait_for_sites, wait_for_value,
+};
 use serde_json::{Value, json};
-use std::time::Duration;
 
 const REFUSED: i32 = 5;
 
@@ -24,15 +25,18 @@ async fn failovers(path: &std::path::Path, count: usize) -> Vec<Value> {
         let lines = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         lines.filter(|line| line["operation"] == "failover").collect()
     };
-    wait_for_value(Duration::from_secs(30), read, |found| found.len() >= count).await
+    wait_for_value(read, |found| found.len() >= count).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_password_orders_a_failover_without_a_leader_and_opens_nothing_else() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let audit = directory.path().join("audit.log");
-    let mut cluster =
-        Cluster::start(1, &["--bcrypt-cost=4", &format!("--audit-log={}", audit.display())]).await;
+    let mut cluster = Cluster::start(
+        1,
+        &[DEFAULT_ELECTIONS, "--bcrypt-cost=4", &format!("--audit-log={}", audit.display())],
+    )
+    .await;
     let root = Client::builder().credentials(Credentials::password("root", "root"));
     let root = root.connect(cluster.endpoints()).await.expect("it serves");
     let b = cluster.add_second_site(&root).await;
@@ -105,7 +109,7 @@ async fn a_certificate_orders_a_failover_without_a_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_password_shows_summaries_runs_and_names_without_a_leader() {
-    let mut cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
+    let mut cluster = Cluster::start(1, &[DEFAULT_ELECTIONS, DEFAULT_ELECTIONS, "--bcrypt-cost=4"]).await;
     let root = Client::builder().credentials(Credentials::password("root", "root"));
     let root = root.connect(cluster.endpoints()).await.expect("it serves");
     let b = cluster.add_second_site(&root).await;

@@ -7,14 +7,13 @@ use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{
     self as pb, auth_client::AuthClient, kv_client::KvClient, watch_client::WatchClient,
 };
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, call, eventually};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE, call, eventually};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const REFUSED: i32 = 5;
 /// Number of concurrent writes of the flooding tenant, far above its share.
 const FLOOD: usize = 6_000;
@@ -27,7 +26,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// Logs in, with several attempts, as clients do on a slow machine.
 async fn log_in(auth: &AuthClient<Channel>, name: &str) -> String {
     let user = pb::AuthenticateRequest { name: name.into(), password: name.into() };
-    let answer = call(PATIENCE, || async { auth.clone().authenticate(user.clone()).await }).await;
+    let answer = call(|| async { auth.clone().authenticate(user.clone()).await }).await;
     answer.expect("whoever floods writes locks nobody out").into_inner().token
 }
 
@@ -153,11 +152,9 @@ async fn a_quota_refuses_what_is_too_much_and_says_so() {
     for key in ["/app/1", "/app/2", "/other"] {
         oarlock.text(&["put", key, "value"]);
     }
-    cluster.wait_risen(PATIENCE).await;
     let set = oarlock.json(&["quota", "set", "prefix", "/app/", "--keys", "3"]);
     assert_eq!((&set["prefix"], &set["keys"]["max"]), (&"/app/".into(), &3.into()), "{set}");
-    eventually(PATIENCE, "the usage is counted", async || oarlock.json(&["quota", "ls"])["state"] == "ok")
-        .await;
+    eventually("the usage is counted", async || oarlock.json(&["quota", "ls"])["state"] == "ok").await;
     assert_eq!(oarlock.json(&["quota", "list"])["keys"]["used"], 2);
     oarlock.text(&["put", "/app/3", "value"]);
     let told = oarlock.fails(REFUSED, &["put", "/app/4", "value"]);
@@ -169,7 +166,7 @@ async fn a_quota_refuses_what_is_too_much_and_says_so() {
     oarlock.text(&["put", "/app/3", "another value"]);
     oarlock.text(&["delete", "/app/1"]);
     oarlock.text(&["put", "/app/4", "value"]);
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
 
     for (words, told) in [
         (&["quota", "set", "prefix", "", "--keys", "3"][..], "prefix is empty"),

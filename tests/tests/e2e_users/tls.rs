@@ -10,8 +10,6 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 
-const PATIENCE: Duration = Duration::from_secs(30);
-
 fn texts(flags: &[String]) -> Vec<&str> {
     flags.iter().map(String::as_str).collect()
 }
@@ -30,7 +28,7 @@ async fn a_cluster_serves_over_tls_alone() {
     cluster.members[leader].kill();
     client.put("/k", "w").await.expect("the others serve");
     cluster.members[leader].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
 
     let oarlock = |name: &str| {
         let mut command = Oarlock::new(&cluster.endpoints()).command(&["get", "/k", "--timeout", "30s"]);
@@ -81,7 +79,7 @@ async fn is_overheard(flags: &[String]) -> [bool; 2] {
         member.options.initial_cluster.clone_from(&members);
         member.start();
     }
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     let front = TestProxy::recording(cluster.members[0].options.client_port).await;
     let scheme = if cluster.members[0].client_url().starts_with("https") { "https" } else { "http" };
     let tls = Tls::new().without_verification();
@@ -94,7 +92,7 @@ async fn is_overheard(flags: &[String]) -> [bool; 2] {
     for _ in 0..10 {
         client.put(SECRETS[0], SECRETS[1]).await.expect("written");
     }
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_equal_digests().await;
     let between: Vec<u8> = proxies.iter().flat_map(TestProxy::recorded).collect();
     assert!(between.len() > 10_000 && front.recorded().len() > 1000, "the proxies record nothing");
     [between, front.recorded()].map(|recorded| SECRETS.iter().any(|secret| holds(&recorded, secret)))
@@ -200,8 +198,8 @@ async fn a_running_cluster_moves_to_tls() {
             flags.extend([name.into(), format!("http://127.0.0.1:{port}")]);
         }
         cluster.members[position].options.flags = flags;
-        cluster.members[position].replace(None, PATIENCE).await;
-        cluster.wait_ready(PATIENCE).await;
+        cluster.members[position].replace(None).await;
+        cluster.wait_ready().await;
         load.wait_for_progress().await;
     }
     for member in cluster.list_members(0).await {
@@ -213,8 +211,8 @@ async fn a_running_cluster_moves_to_tls() {
     }
     for position in 0..3 {
         cluster.members[position].options.flags = certificates.of_peers();
-        cluster.members[position].replace(None, PATIENCE).await;
-        cluster.wait_ready(PATIENCE).await;
+        cluster.members[position].replace(None).await;
+        cluster.wait_ready().await;
         load.wait_for_progress().await;
     }
     let members = cluster.list_members(0).await;
@@ -229,7 +227,7 @@ async fn replace(cluster: &Cluster, certificates: &Certificates, name: &str, tex
     let before: Vec<usize> = uses().collect();
     certificates.put(name, text);
     cluster.members.iter().for_each(MemberProcess::hang_up);
-    eventually(PATIENCE, &format!("all members use {name}"), async || {
+    eventually(&format!("all members use {name}"), async || {
         !uses().zip(&before).any(|(now, before)| now < before + ports)
     })
     .await;

@@ -1,9 +1,10 @@
 //! Tests where and for how long tokens are valid, and the logins of a fleet.
 
-use super::login::{Operator, PATIENCE, app, connect};
+use super::login::{Operator, app};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::pending;
+use oarlock_client::Client;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient, lease_client::LeaseClient};
 use oarlock_proto::v1::{self, sessions_client::SessionsClient};
 use oarlock_test_cluster::{Cluster, MemberProcess, eventually};
@@ -73,12 +74,12 @@ async fn a_token_in_use_is_valid_at_all_members_and_after_restarts() {
     }
     check(&cluster.members[1], "at another member").await;
     cluster.members[2].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     check(&cluster.members[2], "at a member that was down").await;
 
     cluster.members.iter_mut().for_each(MemberProcess::kill);
     cluster.members.iter_mut().for_each(MemberProcess::start);
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     check(&cluster.members[0], "after a crash of all members").await;
 }
 
@@ -86,7 +87,9 @@ async fn a_token_in_use_is_valid_at_all_members_and_after_restarts() {
 async fn an_expired_token_renews_nothing_and_the_client_has_replaced_it() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4", "--auth-token-lifetime=2"]).await;
     Operator::of(&cluster.members[0]).await.enable().await;
-    let client = connect(&cluster, app()).await.expect("the right password");
+    // A search for members would be refused with the old token, and so replace it, too.
+    let builder = Client::builder().discover(false).credentials(app());
+    let client = builder.connect(cluster.endpoints()).await.expect("the right password");
     let session = client.session().timeout(Duration::from_secs(6)).open().await.expect("any user may");
     let token = async || client.token().await.expect("it has logged in").expect("authentication is on");
     let old = token().await;
@@ -103,7 +106,7 @@ async fn an_expired_token_renews_nothing_and_the_client_has_replaced_it() {
     }
 
     // The client makes no call that could be refused.
-    eventually(Duration::from_secs(15), "a new token", async || token().await != old).await;
+    eventually("a new token", async || token().await != old).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,7 +1,8 @@
 //! Tests what operators see of ZooKeeper's port: its start, TLS, metrics and findings.
 
 use oarlock_test_cluster::{
-    Certificates, Cluster, MemberProcess, Oarlock, ServerProcess, free_ports, wait_for_line, wait_for_value,
+    Certificates, Cluster, MemberProcess, Oarlock, PATIENCE, ServerProcess, free_ports, wait_for_line,
+    wait_for_value,
 };
 use serde_json::Value;
 use std::process::Stdio;
@@ -11,17 +12,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
-const PATIENCE: Duration = Duration::from_secs(60);
-
 fn free_address() -> String {
     format!("127.0.0.1:{}", free_ports(1)[0])
-}
-
-/// Starts a member, and waits for the release level that ZooKeeper's port needs.
-async fn start(flags: &[&str]) -> Cluster {
-    let cluster = Cluster::start(1, flags).await;
-    cluster.wait_risen(PATIENCE).await;
-    cluster
 }
 
 async fn connect(address: &str) -> Client {
@@ -99,7 +91,7 @@ async fn a_port_in_use_stops_the_start_before_the_member_has_data() {
     let address = taken.local_addr().expect("it is bound").to_string();
     let mut cluster = Cluster::spawn(1, &["--zookeeper-listen", &address]);
     let member = &mut cluster.members[0];
-    assert!(member.wait_exit(PATIENCE).await.is_some_and(|code| code != 0));
+    assert!(member.wait_exit().await.is_some_and(|code| code != 0));
     let log = member.log();
     assert!(log.contains(&format!("cannot listen on {address} (--zookeeper-listen)")), "{log}");
     assert!(!member.options.data_dir.exists());
@@ -110,12 +102,15 @@ async fn the_settings_reach_clients() {
     let (address, directory) = (free_address(), tempfile::tempdir().expect("a temporary directory"));
     let file = directory.path().join("super");
     std::fs::write(&file, "\u{feff}# super:test\r\nsuper:D/InIHSb7yEEbrWz8b9l71RjZJU=\r\n").expect("written");
-    let cluster = start(&[
-        &format!("--zookeeper-listen={address}"),
-        &format!("--zookeeper-super-digest-file={}", file.display()),
-        "--zookeeper-max-session-timeout=25s",
-        "--zookeeper-4lw-whitelist=ruok",
-    ])
+    let cluster = Cluster::start(
+        1,
+        &[
+            &format!("--zookeeper-listen={address}"),
+            &format!("--zookeeper-super-digest-file={}", file.display()),
+            "--zookeeper-max-session-timeout=25s",
+            "--zookeeper-4lw-whitelist=ruok",
+        ],
+    )
     .await;
     wait_for_line(cluster.members[0].log_path(), &["serving ZooKeeper", &address]).await;
     assert_eq!(ask(&address, "ruok").await, "imok");
@@ -136,14 +131,17 @@ async fn the_settings_reach_clients() {
 async fn the_secure_port_uses_the_certificates_for_clients() {
     let (address, files) = (free_address(), Certificates::make(&["app"]));
     // The client port stays without TLS, and advertises a host that the certificate lacks.
-    let cluster = start(&[
-        &format!("--zookeeper-secure-listen={address}"),
-        &format!("--cert-file={}", files.path("member-all.crt")),
-        &format!("--key-file={}", files.path("member-all.key")),
-        &format!("--trusted-ca-file={}", files.path("ca.crt")),
-        "--advertise-client-urls",
-        "http://localhost:0",
-    ])
+    let cluster = Cluster::start(
+        1,
+        &[
+            &format!("--zookeeper-secure-listen={address}"),
+            &format!("--cert-file={}", files.path("member-all.crt")),
+            &format!("--key-file={}", files.path("member-all.key")),
+            &format!("--trusted-ca-file={}", files.path("ca.crt")),
+            "--advertise-client-urls",
+            "http://localhost:0",
+        ],
+    )
     .await;
     assert_eq!(over_tls(&address, &files, Some("app"), b"ruok").await, "imok");
     assert_eq!(over_tls(&address, &files, None, b"ruok").await, "");
@@ -157,22 +155,23 @@ async fn the_secure_port_uses_the_certificates_for_clients() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_follow_the_tree_and_its_clients() {
     let address = free_address();
-    let cluster = start(&["--zookeeper-listen", &address]).await;
+    let cluster = Cluster::start(1, &["--zookeeper-listen", &address]).await;
     let look = async || metrics(&cluster.members[0]).await;
 
     let client = connect(&address).await;
     create(&client, "/a", &[0; 100], CreateMode::Persistent).await;
     create(&client, "/a/b", &[0; 10], CreateMode::Ephemeral).await;
     let watch = client.get_and_watch_data("/a").await.expect("it exists");
-    wait_for_value(PATIENCE, look, |seen| seen[..5] == [2.0, 1.0, 116.0, 1.0, 1.0] && seen[5] > 0.0).await;
+    wait_for_value(look, |seen| seen[..5] == [2.0, 1.0, 116.0, 1.0, 1.0] && seen[5] > 0.0).await;
     drop((watch, client));
-    wait_for_value(PATIENCE, look, |seen| seen[..5] == [1.0, 0.0, 102.0, 0.0, 0.0]).await;
+    wait_for_value(look, |seen| seen[..5] == [1.0, 0.0, 102.0, 0.0, 0.0]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn doctor_names_large_replies_and_a_missing_retention() {
     let address = free_address();
-    let mut cluster = start(&["--zookeeper-listen", &address, "--zookeeper-max-request-bytes=4MiB"]).await;
+    let mut cluster =
+        Cluster::start(1, &["--zookeeper-listen", &address, "--zookeeper-max-request-bytes=4MiB"]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let client = connect(&address).await;
     let long = format!("/{}", "é".repeat(300));
@@ -181,35 +180,31 @@ async fn doctor_names_large_replies_and_a_missing_retention() {
         assert_eq!(client.get_data(path).await.expect("it is sent anyway").0.len(), bytes);
     }
     let paths = format!("for /large (3 MiB) and /{}… (2 MiB).", "é".repeat(199));
-    wait_for_value(
-        PATIENCE,
-        async || finding(&oarlock, &[], "znode-reply-large"),
-        |says| says.ends_with(&paths),
-    )
-    .await;
+    wait_for_value(async || finding(&oarlock, &[], "znode-reply-large"), |says| says.ends_with(&paths)).await;
     assert!(finding(&oarlock, &[], "history-unlimited").ends_with("is set on n1."));
     assert_eq!(finding(&oarlock, &[], "clear-text"), "", "the port is on loopback");
 
     cluster.members[0].options.flags.push("--auto-compaction-retention=1h".into());
-    cluster.members[0].replace(None, PATIENCE).await;
-    cluster.wait_ready(PATIENCE).await;
+    cluster.members[0].replace(None).await;
+    cluster.wait_ready().await;
     assert_eq!(finding(&oarlock, &[], "history-unlimited"), "");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn doctor_names_the_user_of_clients_without_a_certificate() {
     let (address, files) = (free_address(), Certificates::make(&[]));
-    let mut cluster = start(&["--zookeeper-user=app", &format!("--zookeeper-listen={address}")]).await;
+    let mut cluster =
+        Cluster::start(1, &["--zookeeper-user=app", &format!("--zookeeper-listen={address}")]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     files.put("password", "secret");
     oarlock.text(&["auth", "add", "root", "--role", "root", "--new-password-file", &files.path("password")]);
     oarlock.text(&["auth", "enable"]);
     let open_access = async || finding(&oarlock, &["--user=root:secret"], "open-access");
-    wait_for_value(PATIENCE, open_access, |says| says.ends_with("act as user \"app\" at n1.")).await;
+    wait_for_value(open_access, |says| says.ends_with("act as user \"app\" at n1.")).await;
     let unfinished = async || finding(&oarlock, &["--user=root:secret"], "change-unfinished");
-    wait_for_value(PATIENCE, unfinished, |says| says.ends_with("there is no such user.")).await;
+    wait_for_value(unfinished, |says| says.ends_with("there is no such user.")).await;
     oarlock.text(&["--user=root:secret", "auth", "add", "app", "--no-password"]);
-    wait_for_value(PATIENCE, unfinished, |says| says.is_empty()).await;
+    wait_for_value(unfinished, |says| says.is_empty()).await;
 
     cluster.members[0].options.flags = vec![
         "--zookeeper-user=app".into(),
@@ -218,8 +213,8 @@ async fn doctor_names_the_user_of_clients_without_a_certificate() {
         format!("--key-file={}", files.path("member-all.key")),
         format!("--trusted-ca-file={}", files.path("ca.crt")),
     ];
-    cluster.members[0].replace(None, PATIENCE).await;
-    cluster.wait_ready(PATIENCE).await;
+    cluster.members[0].replace(None).await;
+    cluster.wait_ready().await;
     assert_eq!(open_access().await, "");
 }
 

@@ -1,4 +1,4 @@
-//! Checks rules that the compiler cannot check: layers, determinism, lengths of files, unfinished code, and links.
+//! Checks rules that the compiler cannot check: layers, determinism, timeouts of tests, lengths of files, unfinished code, and links.
 //!
 //! A rule is a function that returns the violations in a [`Tree`]. To add one, write the function, and list it below with
 //! files that violate it.
@@ -9,6 +9,7 @@
 mod layers;
 mod links;
 mod style;
+mod timeouts;
 mod tree;
 
 use std::path::Path;
@@ -52,6 +53,7 @@ const APPLIER: &str = "server/node/src/applier/a.rs";
 const CONSENSUS: &str = "server/node/src/consensus/a.rs";
 const STORAGE: &str = "server/node/src/storage/a.rs";
 const STATE: &str = "server/state/src/kv/a.rs";
+const E2E: &str = "tests/tests/e2e_cli/a.rs";
 
 // `concat!` keeps this file from violating the rules itself.
 rules! {
@@ -109,6 +111,15 @@ rules! {
         [(DRIVER, "use raft::RawNode;")] => "a.rs:1",
         [(DRIVER, "let role = raft::StateRole::Leader;")] => "a.rs:1",
         [(APPLIER, "fn apply(entry: eraftpb::Entry) {}")] => "a.rs:1",
+    }
+    timeouts::tests_have_no_private_timeouts {
+        [(E2E, "const PATIENCE: Duration = Duration::from_secs(30);")] => "a.rs:1",
+        [(E2E, "tokio::time::timeout(\n    Duration::from_secs(5),\n    reply,\n)")] => "a.rs:1",
+        [(E2E, "let reply = timeout(PATIENCE / 10, reply).await;")] => "a.rs:1",
+        [(E2E, "let deadline = Instant::now() + LIMIT;")] => "a.rs:1",
+        [(DRIVER, "#[cfg(test)]\nmod tests {\n    assert!(begun.elapsed() <= SECOND);\n}")] => "a.rs:3",
+        [(E2E, "#[ignore = \"needs a quiet machine\"]\nfn a() {\n}\nreplies.recv_timeout(SECOND);")] => "a.rs:4",
+        [(E2E, "// Not a timeout: it must elapse.\ntimeout(SECOND, a);\ntimeout(SECOND, b);")] => "a.rs:3",
     }
     links::links_between_pages_lead_somewhere {
         [("a.md", "[b](b.md)")] => "no such file",

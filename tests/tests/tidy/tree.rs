@@ -97,6 +97,16 @@ impl<'a> Source<'a> {
         kept
     }
 
+    /// Returns the lines of tests and of their helpers, with their numbers.
+    pub fn test_lines(self) -> Vec<(usize, &'a str)> {
+        let lines = (1..).zip(self.text.lines());
+        if self.is_test() {
+            return lines.collect();
+        }
+        let production = self.production_lines();
+        lines.filter(|line| production.binary_search(line).is_err()).collect()
+    }
+
     /// Returns the matching lines of production code as `path:number: line`. Strings and trailing comments are searched,
     /// too. An import with braces counts as one line for each of its paths.
     pub fn search(self, matches: impl Fn(&str) -> bool) -> Vec<String> {

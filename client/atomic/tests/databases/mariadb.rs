@@ -1,6 +1,6 @@
 //! Tests of MariaDB and MySQL as participants in transactions. Each test runs on both.
 
-use crate::test_database::{RESULT, TestDatabase, WAIT_TIMEOUT, is_listed, new_transaction, prepare};
+use crate::test_database::{RESULT, TestDatabase, is_listed, new_transaction, prepare};
 use async_trait::async_trait;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Pool, Row};
@@ -184,7 +184,7 @@ async fn a_frozen_owner_holds_its_branch_for_no_longer_than_it_may_be_silent(sho
         assert_eq!(other.finish(&branch, Decision::Commit).await, Ok(Finished::Busy));
         assert_eq!(other.finish(&branch, Decision::Abort).await, Ok(Finished::Busy));
         assert!(is_listed(&other, &branch).await);
-        let took = eventually(WAIT_TIMEOUT, "it is free", async || {
+        let took = eventually("it is free", async || {
             other.finish(&branch, Decision::Commit).await.unwrap() == Finished::Done
         })
         .await;
@@ -284,7 +284,7 @@ async fn a_killed_connection_takes_its_branch_along_or_leaves_it_to_others(shop:
         }
         shop.sql(format!("KILL {id}")).await;
         if steps > 1 {
-            eventually(WAIT_TIMEOUT, "it is committed", async || {
+            eventually("it is committed", async || {
                 owner.finish(&branch, Decision::Commit).await.unwrap() == Finished::Done
             })
             .await;

@@ -1,6 +1,6 @@
 //! Tests of PostgreSQL as a participant in transactions.
 
-use crate::test_database::{RESULT, TestDatabase, WAIT_TIMEOUT, is_listed, new_transaction, prepare};
+use crate::test_database::{RESULT, TestDatabase, is_listed, new_transaction, prepare};
 use async_trait::async_trait;
 use oarlock_atomic::postgres::{Postgres, Work};
 use oarlock_atomic::resource::Vote;
@@ -172,7 +172,7 @@ async fn a_branch_of_another_database_is_not_called_missing() {
     let refused = other.process().finish(&branch, Decision::Commit).await;
     assert!(matches!(&refused, Err(Failure::Refused { .. })), "{refused:?}");
     let waits = format!("The branch {branch} waits in the database test");
-    eventually(WAIT_TIMEOUT, "it is reported", async || {
+    eventually("it is reported", async || {
         other.problems().await.iter().any(|problem| problem.starts_with(&waits))
     })
     .await;

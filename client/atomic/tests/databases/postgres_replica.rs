@@ -1,7 +1,7 @@
 //! Tests of PostgreSQL with a streaming replica.
 
 use crate::postgres::{PostgresTestDatabase, SETTINGS, connect, here, problems};
-use crate::test_database::{WAIT_TIMEOUT, is_listed, prepare};
+use crate::test_database::{is_listed, prepare};
 use oarlock_atomic::postgres::Postgres;
 use oarlock_atomic::resource::Wanted;
 use oarlock_atomic::{Decision, Finished, Resource};
@@ -21,7 +21,7 @@ async fn a_promoted_replica_finishes_what_was_prepared() {
     let both = bank.url.replace(&primary.address().to_string(), &both);
     let seen = connect(&alone).await;
     let is_there = async |query: &str| seen.query_opt(query, &[]).await.is_ok_and(|row| row.is_some());
-    eventually(WAIT_TIMEOUT, "the database is copied", async || {
+    eventually("the database is copied", async || {
         is_there("SELECT 1 FROM pg_class WHERE relname = 'note'").await
     })
     .await;
@@ -37,15 +37,14 @@ async fn a_promoted_replica_finishes_what_was_prepared() {
     let written: String =
         bank.plain.query_one("SELECT pg_current_wal_lsn()::text", &[]).await.unwrap().get(0);
     let copied = format!("SELECT 1 WHERE pg_last_wal_replay_lsn() >= '{written}'");
-    eventually(WAIT_TIMEOUT, "the branch is copied", async || is_there(&copied).await).await;
+    eventually("the branch is copied", async || is_there(&copied).await).await;
 
     let none = Postgres::new(&alone).unwrap().finish(&branch, Decision::Commit).await;
     assert!(none.unwrap_err().to_string().contains("is a replica"));
     primary.kill();
     assert!(owner.finish(&branch, Decision::Commit).await.is_err(), "there is no primary");
     seen.batch_execute("SELECT pg_promote()").await.unwrap();
-    eventually(WAIT_TIMEOUT, "the other server took over", async || is_listed_at(&owner, &branch).await)
-        .await;
+    eventually("the other server took over", async || is_listed_at(&owner, &branch).await).await;
     assert_eq!(owner.finish(&branch, Decision::Commit).await, Ok(Finished::Done));
     let ids = vec![committed.to_string(), branch.to_string()];
     assert_eq!(owner.receipts(Wanted::Ids(ids)).await.unwrap().len(), 2, "the receipts were copied, too");

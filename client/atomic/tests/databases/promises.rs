@@ -1,6 +1,6 @@
 //! Tests of the promises that every database must keep as a participant in transactions.
 
-use crate::test_database::{RESULT, TestDatabase, WAIT_TIMEOUT, is_listed, new_transaction, prepare};
+use crate::test_database::{RESULT, TestDatabase, is_listed, new_transaction, prepare};
 use futures::future::join_all;
 use oarlock_atomic::resource::{Vote, Wanted};
 use oarlock_atomic::{Database, Decision, Domain, Evidence, Failure, Finished, Resource};
@@ -69,7 +69,7 @@ pub async fn several_finish_a_branch_at_once<S: TestDatabase>(test_database: S) 
             answers.iter().all(|answer| matches!(answer, Ok(Finished::Done | Finished::Busy))),
             "{answers:?}"
         );
-        eventually(WAIT_TIMEOUT, "it is committed", async || {
+        eventually("it is committed", async || {
             others[0].finish(&branch, Decision::Commit).await == Ok(Finished::Done)
         })
         .await;
@@ -86,12 +86,10 @@ pub async fn another_process_finishes_a_branch<S: TestDatabase>(test_database: S
     let other = test_database.process();
     assert!(is_listed(&other, &kept).await && is_listed(&other, &left).await);
     for (branch, decision) in [(&kept, Decision::Commit), (&left, Decision::Abort)] {
-        eventually(WAIT_TIMEOUT, "it is finished", async || {
-            match other.finish(branch, decision).await.unwrap() {
-                Finished::Done => true,
-                Finished::Busy => false,
-                Finished::Missing => panic!("it was prepared"),
-            }
+        eventually("it is finished", async || match other.finish(branch, decision).await.unwrap() {
+            Finished::Done => true,
+            Finished::Busy => false,
+            Finished::Missing => panic!("it was prepared"),
         })
         .await;
     }

@@ -4,7 +4,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use oarlock_atomic::resource::Vote;
 use oarlock_atomic::{BranchName, Database, Decision, Domain, Resource, TxId};
-use std::time::Duration;
 
 /// Database of a single test, with a table of receipts and a table `note` whose texts are unique.
 #[async_trait]
@@ -36,8 +35,6 @@ pub fn new_transaction() -> TxId {
 
 /// Content of the receipts in these tests.
 pub const RESULT: Bytes = Bytes::from_static(br#"["bank","it's"]"#);
-/// Time for which a test waits until a database shows a change.
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Prepares a branch that contains a note.
 pub async fn prepare<S: TestDatabase>(test_database: &S, owner: &S::Database, note: &str) -> BranchName {

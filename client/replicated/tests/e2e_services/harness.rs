@@ -5,10 +5,9 @@ use http::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use oarlock_client::wire::status_response::Role;
 use oarlock_client::{Client, ClientBuilder, Session, Tls};
 use oarlock_replicated::shim::{Running, Shim};
-use oarlock_test_cluster::{Cluster, MemberProcess, eventually};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, PATIENCE, eventually};
 use std::ffi::OsStr;
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -21,8 +20,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 use tokio::sync::mpsc;
 
-/// Timeout for an expected state. The machine may be busy with other work.
-pub const PATIENCE: Duration = Duration::from_secs(60);
 /// The server's default size of a log file, 64 MiB. [`Cluster`] would choose a smaller one.
 const SEGMENT_FLAG: [&str; 2] = ["--log-segment-bytes", "67108864"];
 
@@ -62,12 +59,12 @@ pub fn own_address() -> SocketAddr {
 impl ServerCluster {
     /// Starts a cluster of one member.
     pub async fn start() -> Self {
-        Self::of(1).await
+        Self::start_with(1, Client::builder(), &[]).await
     }
 
-    /// Starts a cluster.
-    pub async fn of(members: usize) -> Self {
-        Self::start_with(members, Client::builder(), &[]).await
+    /// Starts a cluster of three members for random kills, with the election timeout that users get.
+    pub async fn of_three() -> Self {
+        Self::start_with(3, Client::builder(), &[DEFAULT_ELECTIONS]).await
     }
 
     /// Starts a cluster of one member that accepts only clients with this certificate. Its common name is their user.
@@ -95,9 +92,11 @@ impl ServerCluster {
         for member in &mut servers.members {
             launch(member);
         }
+        servers.wait_ready().await;
+        servers.wait_risen().await;
+
         let urls = servers.endpoints();
-        let client = client.discover(false).connect_lazy(&urls).expect("URLs");
-        eventually(PATIENCE, "the cluster serves", async || client.get("/").await.is_ok()).await;
+        let client = client.discover(false).deadline(PATIENCE).connect_lazy(&urls).expect("URLs");
         Self { client, urls, servers }
     }
 
@@ -119,16 +118,9 @@ impl ServerCluster {
         launch(&mut self.servers.members[member]);
     }
 
-    /// Returns the leader, if a member knows it.
-    pub async fn leader(&self) -> Option<usize> {
-        for (member, url) in self.urls.iter().enumerate() {
-            if let Ok(status) = self.client.status_of(url, Duration::from_secs(1)).await
-                && status.role() == Role::Leader
-            {
-                return Some(member);
-            }
-        }
-        None
+    /// Returns the position of the leader as soon as there is one.
+    pub async fn leader(&self) -> usize {
+        self.servers.leader().await
     }
 
     /// Opens a session that expires soon after its process has ended.
@@ -141,7 +133,7 @@ impl ServerCluster {
     pub async fn shim(&self, name: &str, backend: SocketAddr, change: impl FnOnce(Shim) -> Shim) -> Running {
         let shim = Shim::new(&self.client, name, &format!("http://{backend}")).expect("a URL");
         let running = change(shim).start(own_address()).await.expect("the address is free");
-        eventually(PATIENCE, "the shim has a session", async || running.is_ready()).await;
+        eventually("the shim has a session", async || running.is_ready()).await;
         running
     }
 }

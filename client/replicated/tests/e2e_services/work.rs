@@ -1,9 +1,7 @@
 //! Test of `oarlock work`, which lists requests and calls that wait for an operator. They continue after they are
 //! settled.
 
-use crate::harness::{
-    CallResponse, CannedServer, PATIENCE, ServerCluster, own_address, pay, program, request, send,
-};
+use crate::harness::{CallResponse, CannedServer, ServerCluster, own_address, pay, program, request, send};
 use http::Method;
 use oarlock_replicated::{Backend, Ctx, Failed, Request, Result, Service};
 use oarlock_test_cluster::{binary, eventually};
@@ -67,7 +65,7 @@ async fn what_waits_for_somebody_is_listed_and_settled() {
         pair("call/bank/keys/order%207", "unknown"),
         pair("request/shop/berta/1", "failing"),
     ];
-    eventually(PATIENCE, "all three are listed", async || {
+    eventually("all three are listed", async || {
         let (code, items) = listed().await;
         code == 0 && wanted.iter().all(|one| states(&items).contains(one))
     })
@@ -89,7 +87,7 @@ async fn what_waits_for_somebody_is_listed_and_settled() {
     assert_eq!(oarlock(&path, &cluster, &["end", "call/bank/keys/1", "--error", "x"]).await.0, 2);
 
     assert_eq!(pay(shim.address(), "order 7", "5.00").await.body, "payment 7");
-    eventually(PATIENCE, "the order goes on with what was found out", async || {
+    eventually("the order goes on with what was found out", async || {
         ask("anna", "\"a book\"").await.status == 200
     })
     .await;
@@ -116,10 +114,10 @@ async fn services_and_shims_with_a_root_of_their_own_are_listed_and_settled() {
 
     let roots = ["--service-root", "shop=/team/shop", "--shim-root", "bank=/team/bank"];
     let work = async |arguments: &[&str]| oarlock(&path, &cluster, &[arguments, &roots].concat()).await;
-    eventually(PATIENCE, "both are listed", async || work(&[]).await.1.len() == 2).await;
+    eventually("both are listed", async || work(&[]).await.1.len() == 2).await;
     assert_eq!(oarlock(&path, &cluster, &[]).await, (0, Vec::new()), "the default roots have nothing");
     assert_eq!(work(&["settle", "call/bank/keys/7", "--executed", "200", "--body", "paid"]).await.0, 0);
     assert_eq!(pay(shim.address(), "7", "5.00").await.body, "paid");
     assert_eq!(work(&["end", "request/shop/anna/1", "--error", "no such article"]).await.0, 0);
-    eventually(PATIENCE, "nothing is left", async || work(&[]).await == (0, Vec::new())).await;
+    eventually("nothing is left", async || work(&[]).await == (0, Vec::new())).await;
 }

@@ -3,8 +3,7 @@
 use super::listener::HttpListeners;
 use super::sql::{EntityChange, PlainSql, changes};
 use super::{
-    FAST_MARIADB, FAST_POSTGRES, JournalCluster, PATIENCE, database, found, ids, newest_mark, now_ms,
-    resources,
+    FAST_MARIADB, FAST_POSTGRES, JournalCluster, database, found, ids, newest_mark, now_ms, resources,
 };
 use oarlock_test_cluster::eventually;
 use oarlock_test_databases::{Server, mariadb, postgres, postgres_replica};
@@ -81,10 +80,8 @@ impl ShopDatabases {
 
         self.cluster.wait_for_marks(&NAMES).await;
         let before = newest_mark(&self.orders.url).await.expect("it has marks");
-        eventually(PATIENCE, "the replica has caught up", async || {
-            newest_mark(&self.copy.url).await >= Some(before)
-        })
-        .await;
+        eventually("the replica has caught up", async || newest_mark(&self.copy.url).await >= Some(before))
+            .await;
         let status = self.cluster.journal(0, &self.file("b.toml", &self.copy), "status");
         assert_eq!(database(&status, "orders")["state"], "read_only");
         assert_eq!(self.copy.run("SELECT pg_promote(true, 170)").await, ["t"]);

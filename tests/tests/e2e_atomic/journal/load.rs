@@ -2,7 +2,7 @@
 
 use super::listener::HttpListeners;
 use super::sql::{EntityChange, PlainSql};
-use super::{FAST_POSTGRES, JournalCluster, PATIENCE, now_ms, resources};
+use super::{FAST_POSTGRES, JournalCluster, now_ms, resources};
 use oarlock_test_cluster::{eventually, free_ports};
 use oarlock_test_databases::postgres;
 use serde_json::json;
@@ -76,10 +76,10 @@ async fn sound_databases_under_load_have_no_findings() {
     ];
     // The second agent may write the marks before the first one has started.
     let listens = async || tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_ok();
-    eventually(PATIENCE, "the agent listens", listens).await;
+    eventually("the agent listens", listens).await;
     cluster.wait_for_marks(&["orders", "search"]).await;
     let begun = now_ms() / 1000 + 1;
-    eventually(PATIENCE, "a check has run", async || {
+    eventually("a check has run", async || {
         metrics(port).await.get(3..).is_some_and(|m| m.first() == Some(&0) && m[1] > begun)
     })
     .await;
@@ -88,7 +88,7 @@ async fn sound_databases_under_load_have_no_findings() {
     let writers: Vec<_> =
         (0..WRITERS).map(|n| tokio::spawn(write(orders.url.clone(), n, is_over.clone()))).collect();
     let (mut checks, mut scheduled) = (0, std::collections::BTreeSet::new());
-    eventually(PATIENCE, "enough was checked", async || {
+    eventually("enough was checked", async || {
         let report = cluster.journal(0, &file, ["check", "check --all"][checks % 2]);
         if let [findings @ .., time] = &metrics(port).await[..] {
             assert_eq!(findings, [0; 4]);
@@ -108,11 +108,10 @@ async fn sound_databases_under_load_have_no_findings() {
 
     // The same check does report a fault. A message that is still on its way would overwrite it.
     let sent = orders.count("oarlock_outbox").await;
-    eventually(PATIENCE, "all has arrived", async || search.count("effect").await == sent).await;
+    eventually("all has arrived", async || search.count("effect").await == sent).await;
     search.run("UPDATE entity SET version = 0 WHERE name = 'order/0-1'").await;
     search.run("INSERT INTO oarlock_receipts (id, at) VALUES ('search/unheard-of', now())").await;
-    eventually(PATIENCE, "the metrics show both", async || metrics(port).await.starts_with(&[0, 1, 1, 0]))
-        .await;
+    eventually("the metrics show both", async || metrics(port).await.starts_with(&[0, 1, 1, 0])).await;
     assert_eq!(
         cluster.journal(4, &file, "check")["open"],
         json!({ "broken": 0, "dangling": 1, "disagreeing": 1 })

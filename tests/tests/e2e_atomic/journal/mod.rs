@@ -15,11 +15,9 @@ use oarlock_test_cluster::{Cluster, Oarlock, eventually};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::Stdio;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::task::block_in_place;
 
-/// Time within which every awaited condition must hold, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
 /// Settings with which commits do not wait for the disk. They still survive a kill of the server.
 const FAST_POSTGRES: [(&str, &str); 1] = [("fsync", "off")];
 const FAST_MARIADB: [(&str, &str); 1] = [("innodb-flush-log-at-trx-commit", "2")];
@@ -70,7 +68,7 @@ impl JournalCluster {
     async fn wait_for_marks(&self, names: &[&str]) {
         let begun = now_ms();
         for name in names {
-            eventually(PATIENCE, &format!("{name} has a new mark"), async || {
+            eventually(&format!("{name} has a new mark"), async || {
                 let record = self.client.get(format!("/journal/marks/{name}")).await.ok().flatten();
                 let mark = record.and_then(|record| serde_json::from_slice::<Value>(&record.value).ok());
                 mark.is_some_and(|mark| mark["time_ms"].as_i64() > Some(begun))

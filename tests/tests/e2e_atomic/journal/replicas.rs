@@ -2,7 +2,7 @@
 
 use super::listener::HttpListeners;
 use super::sql::{PlainSql, changes};
-use super::{FAST_POSTGRES, JournalCluster, PATIENCE, database, newest_mark, now_ms, resources, stop};
+use super::{FAST_POSTGRES, JournalCluster, database, newest_mark, now_ms, resources, stop};
 use oarlock_atomic::outbox::{self, MySqlOutbox, Relay, Webhook};
 use oarlock_atomic::{Failure, Resource, mysql::MySql};
 use oarlock_test_cluster::eventually;
@@ -108,8 +108,7 @@ async fn commits_without_autocommit(flavor: MySqlFlavor) {
     orders.send(changes("kept", 3)).await;
     for _ in 0..2 {
         let begun = now_ms();
-        eventually(PATIENCE, "there is a new mark", async || newest_mark(&orders.url).await > Some(begun))
-            .await;
+        eventually("there is a new mark", async || newest_mark(&orders.url).await > Some(begun)).await;
     }
     stop(&mut agent).await;
     assert_eq!(orders.run("SELECT DISTINCT body FROM effect").await, ["+00:00"]);
@@ -143,7 +142,7 @@ async fn waits_for_promotion(cluster: &JournalCluster, copy: &PlainSql, url: &st
 
     copy.run(promote).await;
     cluster.wait_for_marks(&["orders"]).await;
-    eventually(PATIENCE, "the message is sent", async || shop.count("effect").await == 1).await;
+    eventually("the message is sent", async || shop.count("effect").await == 1).await;
     stop(&mut agent).await;
 }
 
@@ -154,8 +153,8 @@ async fn fill(primary: &PlainSql, copy: &PlainSql) {
     primary.insert(changes("order", 1)).await;
     let has_message =
         async || copy.try_run("SELECT id FROM oarlock_outbox").await.is_ok_and(|ids| ids.len() == 1);
-    eventually(PATIENCE, "the replica has the message", has_message).await;
-    eventually(PATIENCE, "the replica has the mark", async || newest_mark(&copy.url).await.is_some()).await;
+    eventually("the replica has the message", has_message).await;
+    eventually("the replica has the mark", async || newest_mark(&copy.url).await.is_some()).await;
 }
 
 async fn leaves_a_writable_replica_alone(flavor: MySqlFlavor) {

@@ -1,11 +1,9 @@
 //! Access to PostgreSQL, MariaDB and SQLite with plain SQL, as a program in any language has it.
 
-use super::PATIENCE;
 use mysql_async::prelude::Queryable;
 use oarlock_atomic::{Participant, connect, outbox};
-use oarlock_test_cluster::eventually;
+use oarlock_test_cluster::{PATIENCE, eventually};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
@@ -57,7 +55,7 @@ impl PlainSql {
         Ok(match self.url.split_once(':') {
             Some(("sqlite", path)) => {
                 let file = rusqlite::Connection::open(path)?;
-                file.busy_timeout(Duration::from_secs(60))?;
+                file.busy_timeout(PATIENCE)?;
                 PlainConnection::Sqlite(file)
             }
             Some(("postgres", _)) => {
@@ -132,8 +130,7 @@ impl PlainSql {
     /// Like [`insert`](Self::insert), and waits until a relay has sent the messages.
     pub async fn send(&self, changes: impl IntoIterator<Item = EntityChange>) {
         self.insert(changes).await;
-        eventually(PATIENCE, "all is sent", async || self.count("oarlock_outbox WHERE NOT aside").await == 0)
-            .await;
+        eventually("all is sent", async || self.count("oarlock_outbox WHERE NOT aside").await == 0).await;
     }
 }
 

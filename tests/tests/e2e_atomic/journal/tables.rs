@@ -2,7 +2,7 @@
 
 use super::listener::HttpListeners;
 use super::sql::{EntityChange, PlainSql, changes};
-use super::{FAST_MARIADB, FAST_POSTGRES, JournalCluster, PATIENCE, newest_mark, now_ms};
+use super::{FAST_MARIADB, FAST_POSTGRES, JournalCluster, newest_mark, now_ms};
 use oarlock_atomic::journal::{
     FindingCounts, JournalDatabase, JournalListener, JournalScope, JournalSettings, MessageJournal,
 };
@@ -104,7 +104,7 @@ async fn every_database_keeps_marks_and_repeats() {
         kept_messages_are_out_of_the_way(&database, &listeners).await;
         repairs_come_first(&cluster.client, &database, &listeners).await;
         let short = relay(&database, &listeners).keep(Duration::from_millis(1));
-        eventually(PATIENCE, "old rows are gone", async || {
+        eventually("old rows are gone", async || {
             short.pass().await.is_ok() && database.count("oarlock_outbox").await == 0
         })
         .await;

@@ -1,6 +1,6 @@
 //! Tests the health checks `actuator` and `resource`.
 
-use super::support::{AgentWithFile, PATIENCE, ScriptedEndpoint, printed, refusal_of};
+use super::support::{AgentWithFile, ScriptedEndpoint, printed, refusal_of};
 use oarlock_test_cluster::{Cluster, Oarlock, wait_for_value};
 use oarlock_test_databases::{Server, postgres, rabbitmq};
 use tokio::task::block_in_place;
@@ -14,7 +14,7 @@ fn file_with(check: &str) -> String {
 
 async fn wait_for(oarlock: &Oarlock, health: &str, reason: &str) {
     let read = async || printed(oarlock, &["service", "resolve", "web", "--all"]).pop().unwrap_or_default();
-    wait_for_value(PATIENCE, read, |found| {
+    wait_for_value(read, |found| {
         found["health"] == health && found["health_reason"].as_str().unwrap_or_default().contains(reason)
     })
     .await;

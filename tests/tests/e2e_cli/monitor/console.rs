@@ -1,6 +1,6 @@
 //! Tests the console's page for disaster recovery.
 
-use super::support::{AgentWithFile, PATIENCE};
+use super::support::AgentWithFile;
 use oarlock_client::Client;
 use oarlock_test_cluster::{Cluster, Oarlock, wait_for_value};
 use serde_json::json;
@@ -12,7 +12,7 @@ const AGENT: &str = "[[service]]\nname = 'web'\ninstance = '1'\naddress = '::1'\
 /// Waits until the page has all these texts, and returns its markup.
 async fn page_with(cluster: &Cluster, texts: &[&str]) -> String {
     let load = async || cluster.members[0].http_get("/console/recovery").await.unwrap_or_default();
-    wait_for_value(PATIENCE, load, |page| texts.iter().all(|text| page.contains(text))).await
+    wait_for_value(load, |page| texts.iter().all(|text| page.contains(text))).await
 }
 
 /// Completes a run's record with the other fields that release 0.3 writes.

@@ -1,7 +1,9 @@
 //! Tests that long-running commands which were given only the first site's address follow to the second site.
 
-use super::support::{AgentWithFile, PATIENCE, ScriptedEndpoint, exchange, printed};
-use oarlock_test_cluster::{Cluster, Oarlock, ServerProcess, TwoSites, free_ports, wait_for_value};
+use super::support::{AgentWithFile, ScriptedEndpoint, exchange, printed};
+use oarlock_test_cluster::{
+    Cluster, DEFAULT_ELECTIONS, Oarlock, ServerProcess, TwoSites, free_ports, wait_for_value,
+};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -18,18 +20,13 @@ async fn fail_over(sites: &mut TwoSites) {
 
 /// Waits until an agent has reported this number of registrations, and checks that its instance is listed.
 async fn wait_for_agent(oarlock: &Oarlock, agent_log: impl Fn() -> String, registrations: usize) {
-    wait_for_value(
-        PATIENCE,
-        async || agent_log(),
-        |log| log.matches("is registered").count() >= registrations,
-    )
-    .await;
+    wait_for_value(async || agent_log(), |log| log.matches("is registered").count() >= registrations).await;
     assert_eq!(printed(oarlock, &["service", "resolve", "web"]).len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_says_that_it_has_lost_the_cluster_and_finds_the_second_site() {
-    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let agent = AgentWithFile::start(&sites.oarlock("a"), WEB);
     wait_for_agent(&sites.oarlock("a"), || agent.process.log(), 1).await;
     sites.wait_until_whole().await;
@@ -54,7 +51,8 @@ fn start_remembering(oarlock: &Oarlock, directory: &Path, name: &str, words: &st
 
 #[tokio::test(flavor = "multi_thread")]
 async fn agent_relay_and_shim_remember_a_site_that_was_added_after_their_start() {
-    let mut sites = TwoSites::with_first_site(Cluster::start(1, &[]).await, &[]).await;
+    let flags = [DEFAULT_ELECTIONS];
+    let mut sites = TwoSites::with_first_site(Cluster::start(1, &flags).await, &flags).await;
     let a = sites.oarlock("a");
     let directory = sites.cluster.directory().to_owned();
     std::fs::write(directory.join("agent.toml"), WEB).expect("the directory is writable");
@@ -79,7 +77,6 @@ async fn agent_relay_and_shim_remember_a_site_that_was_added_after_their_start()
     for (name, _) in &commands {
         let path = directory.join(format!("{name}.members"));
         wait_for_value(
-            PATIENCE,
             async || std::fs::read_to_string(&path).unwrap_or_default(),
             |text| text.contains(&second),
         )
@@ -94,9 +91,9 @@ async fn agent_relay_and_shim_remember_a_site_that_was_added_after_their_start()
     let b = sites.oarlock("b");
     wait_for_agent(&b, || running[0].log(), 1).await;
     shop.execute_batch("INSERT INTO oarlock_outbox (topic, body) VALUES ('/paid', '1')").expect("it is free");
-    wait_for_value(PATIENCE, async || b.text(&["ls", "/paid"]), |keys| !keys.is_empty()).await;
+    wait_for_value(async || b.text(&["ls", "/paid"]), |keys| !keys.is_empty()).await;
     let request = b"POST /pay HTTP/1.1\r\nhost: bank\r\nidempotency-key: 1\r\nconnection: close\r\n\r\n";
-    wait_for_value(PATIENCE, async || exchange(&shim, request).await, |reply| reply.ends_with("paid")).await;
+    wait_for_value(async || exchange(&shim, request).await, |reply| reply.ends_with("paid")).await;
     assert!(begun.elapsed() < FOLLOWS_WITHIN, "{:?}", begun.elapsed());
 }
 

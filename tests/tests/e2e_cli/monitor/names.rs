@@ -1,9 +1,11 @@
 //! Tests `oarlock name` and the responder `[[hold]]`.
 
-use super::support::{AgentWithFile, PATIENCE, exchange, printed, refusal_of};
+use super::support::{AgentWithFile, exchange, printed, refusal_of};
 use oarlock_client::Client;
 use oarlock_client::registry::{Health, Instance};
-use oarlock_test_cluster::{Cluster, Oarlock, TwoSites, free_ports, wait_for_value};
+use oarlock_test_cluster::{
+    Cluster, DEFAULT_ELECTIONS, Oarlock, PATIENCE, TwoSites, free_ports, wait_for_value,
+};
 use serde_json::json;
 
 /// Returns the file of a site's agent: an entrance at 127.0.0.`host` and a responder, for both halves.
@@ -49,7 +51,7 @@ fn usable(oarlock: &Oarlock, name: &str) -> Vec<String> {
 async fn wait_for_instances(oarlock: &Oarlock, count: usize) {
     for name in ["east", "west"] {
         let all = async || printed(oarlock, &["service", "resolve", name, "--all"]);
-        wait_for_value(PATIENCE, all, |all| all.len() == count).await;
+        wait_for_value(all, |all| all.len() == count).await;
     }
 }
 
@@ -69,7 +71,7 @@ async fn dns_answers_with_the_target_alone_and_the_responder_says_when_to_retry(
     oarlock.text(&["name", "point", "east", "b", "--dry-run"]);
     assert_eq!(oarlock.text(&["name", "ls"]), "");
     assert_eq!(oarlock.text(&["name", "point", "east", "a"]), "east points at a");
-    wait_for_value(PATIENCE, async || resolve(&dns, "east").await, |found| found == &[[127, 0, 0, 11]]).await;
+    wait_for_value(async || resolve(&dns, "east").await, |found| found == &[[127, 0, 0, 11]]).await;
 
     assert_eq!(oarlock.text(&["name", "point", "east", "hold"]), "east points at hold (before: a)");
     let mut responders = usable(&oarlock, "east");
@@ -84,7 +86,7 @@ async fn dns_answers_with_the_target_alone_and_the_responder_says_when_to_retry(
     at_a.process.pause();
     oarlock.text(&["name", "point", "east", "b"]);
     assert_eq!(usable(&oarlock, "east"), ["b-1"]);
-    wait_for_value(PATIENCE, async || resolve(&dns, "east").await, |found| found == &[[127, 0, 0, 12]]).await;
+    wait_for_value(async || resolve(&dns, "east").await, |found| found == &[[127, 0, 0, 12]]).await;
     oarlock.text(&["service", "health", "west", "b-1", "critical"]);
     let dry_run = oarlock.run(&["name", "point", "west", "b", "--dry-run"]);
     assert!(dry_run.err.contains("no instance of b is healthy"), "{dry_run:?}");
@@ -110,7 +112,7 @@ async fn a_panic_threshold_sends_nobody_to_another_target() {
     let resolver = registry.resolver("east").panic_threshold(0.6).start().await.expect("it runs");
     let chosen: Vec<String> = resolver.usable().into_iter().map(|one| one.record.address).collect();
     assert_eq!(chosen, ["127.0.0.12"]);
-    wait_for_value(PATIENCE, async || resolve(&dns, "east").await, |found| found == &[[127, 0, 0, 12]]).await;
+    wait_for_value(async || resolve(&dns, "east").await, |found| found == &[[127, 0, 0, 12]]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,12 +127,12 @@ async fn a_name_that_points_at_a_host_name_is_an_alias() {
     let is_alias = |records: &Vec<u8>| {
         records.get(2..4) == Some(&[0, 5]) && records.ends_with(b"\x02lb\x07example\x03com\0")
     };
-    wait_for_value(PATIENCE, async || records(&dns, "east").await, is_alias).await;
+    wait_for_value(async || records(&dns, "east").await, is_alias).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_site_of_a_pair_serves_both_halves_until_it_hands_one_back() {
-    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let (a, b, ports) = (sites.oarlock("a"), sites.oarlock("b"), free_ports(2));
     let at_a = AgentWithFile::start(&a, &site_file("a", 11, ports[0]));
     let _at_b = AgentWithFile::start(&b, &site_file("b", 12, ports[1]));
@@ -149,8 +151,7 @@ async fn one_site_of_a_pair_serves_both_halves_until_it_hands_one_back() {
     assert_eq!([usable(&b, "east"), usable(&b, "west")], [["b-1"], ["b-1"]]);
 
     let at_a = AgentWithFile::start(&b, &site_file("a", 11, ports[0]));
-    wait_for_value(PATIENCE, async || at_a.process.log(), |log| log.matches("is registered").count() == 4)
-        .await;
+    wait_for_value(async || at_a.process.log(), |log| log.matches("is registered").count() == 4).await;
     assert_eq!(usable(&b, "east"), ["b-1"], "a site that comes back takes no traffic");
     b.text(&["name", "point", "east", "a"]);
     assert_eq!([usable(&b, "east"), usable(&b, "west")], [["a-1"], ["b-1"]]);
@@ -185,7 +186,7 @@ async fn registrations_that_write_during_a_switch_do_not_undo_it() {
 
     // An override outlasts the standby.
     registry.impose("east", "b", Health::Warning, "slow").await.expect("written");
-    wait_for_value(PATIENCE, async || b.record().health, |health| *health == Health::Warning).await;
+    wait_for_value(async || b.record().health, |health| *health == Health::Warning).await;
     for target in ["a", "b"] {
         registry.point("east", target).send().await.expect("pointed");
     }

@@ -1,6 +1,6 @@
 //! Tests rules whose queries return nothing or only a part, and the dry run of a monitor that could page nobody.
 
-use super::support::{AgentWithFile, PATIENCE, ScriptedEndpoint, printed, refusal_of};
+use super::support::{AgentWithFile, ScriptedEndpoint, printed, refusal_of};
 use oarlock_test_cluster::{Cluster, Oarlock, wait_for_value};
 use serde_json::{Value, json};
 
@@ -17,10 +17,9 @@ fn reply(values: &[&str], warnings: &[&str]) -> String {
 /// Waits until the first rule's detail has a text, and returns the states of all rules.
 async fn states_at(oarlock: &Oarlock, detail: &str) -> Vec<Value> {
     let read = async || printed(oarlock, &["monitor", "status"]).pop().unwrap_or_default()["rules"].take();
-    let rules = wait_for_value(PATIENCE, read, |rules| {
-        rules[0]["detail"].as_str().is_some_and(|own| own.contains(detail))
-    })
-    .await;
+    let rules =
+        wait_for_value(read, |rules| rules[0]["detail"].as_str().is_some_and(|own| own.contains(detail)))
+            .await;
     rules.as_array().expect("a list").iter().map(|rule| rule["state"].clone()).collect()
 }
 
@@ -57,8 +56,7 @@ async fn a_rule_says_what_an_empty_result_means() {
     let (prometheus, _agent) = firing_rules(&oarlock, &["", "if_empty = 'ok'", "if_empty = 'breach'"]).await;
     // Each reply serves all rules only from the second summary on.
     let settles = async |detail: &str, expected: [&str; 3]| {
-        wait_for_value(PATIENCE, async || states_at(&oarlock, detail).await, |states| *states == expected)
-            .await;
+        wait_for_value(async || states_at(&oarlock, detail).await, |states| *states == expected).await;
     };
     prometheus.respond(200, &reply(&[], &["store a: unavailable"]));
     assert_eq!(states_at(&oarlock, "store a").await, ["firing"; 3]);
@@ -80,7 +78,7 @@ async fn a_monitor_that_could_page_nobody_is_reported() {
     assert!(refusal_of(no_pager).contains("the program /no/such/pager of notify is missing"));
     let agent = AgentWithFile::start(&oarlock, no_pager);
     let has_both = |lines: &String| lines.contains("/no/such/pager") && lines.contains("no site \"bb\"");
-    wait_for_value(PATIENCE, async || agent.process.last_lines(15), has_both).await;
+    wait_for_value(async || agent.process.last_lines(15), has_both).await;
 
     let runbook = cluster.directory().join("failover.toml");
     std::fs::write(&runbook, "[[step]]\nsite = 'failover b'\n").expect("the directory is ours");

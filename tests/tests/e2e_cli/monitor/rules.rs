@@ -1,7 +1,9 @@
 //! Tests the summaries that agents publish, and the proposals of their rules.
 
-use super::support::{AgentWithFile, PATIENCE, exchange, printed, refusal_of};
-use oarlock_test_cluster::{Cluster, Oarlock, ServerProcess, TwoSites, free_ports, wait_for_value};
+use super::support::{AgentWithFile, exchange, printed, refusal_of};
+use oarlock_test_cluster::{
+    Cluster, DEFAULT_ELECTIONS, Oarlock, ServerProcess, TwoSites, free_ports, wait_for_value,
+};
 use oarlock_test_databases::{postgres, postgres_replica};
 use serde_json::{Value, json};
 use std::process::Command;
@@ -25,7 +27,7 @@ fn pages(agent: &AgentWithFile) -> String {
 async fn summary(oarlock: &Oarlock, site: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
     let of_site =
         |all: Vec<Value>| all.into_iter().find(|summary| summary["site"] == site).unwrap_or_default();
-    wait_for_value(PATIENCE, async || of_site(printed(oarlock, &["monitor", "status"])), is_expected).await
+    wait_for_value(async || of_site(printed(oarlock, &["monitor", "status"])), is_expected).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -39,7 +41,6 @@ async fn one_agent_publishes_and_proposes_and_another_takes_over() {
     let _instances =
         AgentWithFile::start(&oarlock, &([(1, "main"), (2, "main"), (3, "far")].map(web).concat() + &hold));
     wait_for_value(
-        PATIENCE,
         async || printed(&oarlock, &["service", "resolve", "web", "--all"]).len(),
         |count| *count == 4,
     )
@@ -53,7 +54,7 @@ async fn one_agent_publishes_and_proposes_and_another_takes_over() {
     let second = AgentWithFile::start(&oarlock, &file);
 
     oarlock.text(&["service", "health", "web", "2", "critical", "--reason", "disk\u{1b}[2J full"]);
-    wait_for_value(PATIENCE, async || pages(&first), |pages| !pages.is_empty()).await;
+    wait_for_value(async || pages(&first), |pages| !pages.is_empty()).await;
     let sentence = "rule few at site main: the usable share of web is 25%, below 50%. Proposed: oarlock runbook run \
         'fail over.toml'";
     summary(&oarlock, "main", |summary| summary["proposals"][0]["rule"] == "few").await;
@@ -73,7 +74,7 @@ async fn one_agent_publishes_and_proposes_and_another_takes_over() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_following_site_proposes_a_run_while_the_leading_one_is_gone() {
-    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let (b, local) = (sites.oarlock("b"), format!("127.0.0.1:{}", free_ports(1)[0]));
     let gone = rule("a-gone", "site_lag = 'b'\nabove = '3s'");
     let agent = AgentWithFile::start(&b, &format!("http = '{local}'\n{}{gone}", monitor("b")));
@@ -81,7 +82,7 @@ async fn the_following_site_proposes_a_run_while_the_leading_one_is_gone() {
     assert!(b.text(&["monitor", "status"]).contains("no summary: no agent of site a"));
 
     sites.kill("a");
-    wait_for_value(PATIENCE, async || pages(&agent), |pages| pages.contains("the lag of site b is")).await;
+    wait_for_value(async || pages(&agent), |pages| pages.contains("the lag of site b is")).await;
     let own = exchange(&local, b"GET /v1/monitor HTTP/1.0\r\n\r\n").await;
     assert!(own.contains(r#""has_leader":false"#) && own.contains(r#""rule":"a-gone""#), "{own}");
     summary(&b, "b", |summary| summary["is_stale"] == true).await;
@@ -92,7 +93,7 @@ async fn the_following_site_proposes_a_run_while_the_leading_one_is_gone() {
     sites.kill("b");
     sites.restart("b");
     let agent = AgentWithFile::start(&b, &format!("{}{gone}", monitor("b")));
-    wait_for_value(PATIENCE, async || pages(&agent), |pages| pages.contains("the lag of site b is")).await;
+    wait_for_value(async || pages(&agent), |pages| pages.contains("the lag of site b is")).await;
 
     b.text(&["site", "failover", "b", "--pause", "0", "--yes", "--timeout", "60s"]);
     summary(&b, "b", |summary| summary["sites"][0]["name"] == "b" && summary["rules"][0]["state"] == "ok")

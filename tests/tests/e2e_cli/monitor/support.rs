@@ -1,14 +1,11 @@
 //! Agents, small HTTP servers and waiting, for the tests of this folder.
 
-use oarlock_test_cluster::{Oarlock, ServerProcess};
+use oarlock_test_cluster::{Oarlock, PATIENCE, ServerProcess};
 use serde_json::Value;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-
-pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A running `oarlock agent`, in a directory of its own. Dropping it kills the process.
 pub struct AgentWithFile {

@@ -1,14 +1,14 @@
 //! The example's game day as a fixture, with the checks that must hold after every recovery.
 
+use oarlock_test_cluster::{PATIENCE, Polling};
 use oarlock_tests::documentation::terminal::Terminal;
 use oarlock_tests::root;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 pub const DATABASES: [&str; 2] = ["orders", "storage"];
-const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Commands that give the members of site a their own network namespace, so that a test can cut the link between the
 /// sites, and no link within a site. On one loopback interface, all connections come from the same address.
@@ -53,7 +53,8 @@ pub struct GameDay {
 impl GameDay {
     fn open() -> Option<Self> {
         let scratch = tempfile::tempdir().expect("a temporary directory");
-        let terminal = Terminal::open(&root(), scratch.path(), TIMEOUT);
+        // One command may run a whole runbook, which rewinds or copies the databases.
+        let terminal = Terminal::open(&root(), scratch.path(), 3 * PATIENCE);
         let terminal = terminal.inspect_err(|lacking| oarlock_skip::skip("namespaces", lacking)).ok()?;
         let mut day = Self { terminal, acknowledged: BTreeSet::new(), _scratch: scratch };
         day.run("PATH=~/.cache/oarlock/target/bin:$PATH; cp -r deploy/failover ~/east; cd ~/east");
@@ -155,14 +156,13 @@ impl GameDay {
     /// Waits until both databases of a site have exactly these items.
     pub fn expect_items(&mut self, site: &str, items: &str) {
         let expected = format!("orders: {items}\nreservations: {items}\n");
-        let deadline = Instant::now() + TIMEOUT / 5;
+        let mut polling = Polling::start();
         loop {
             let shown = self.run(&format!("./game-day show {site}"));
             if shown == expected {
                 return;
             }
-            assert!(Instant::now() < deadline, "at site {site}, not {items}:\n{shown}");
-            std::thread::sleep(Duration::from_millis(100));
+            std::thread::sleep(polling.next_pause(|| format!("at site {site}, not {items}:\n{shown}")));
         }
     }
 

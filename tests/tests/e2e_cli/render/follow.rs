@@ -1,9 +1,9 @@
 //! Renderings that follow changes.
 
-use super::{RenderFixture, TIMEOUT};
+use super::RenderFixture;
 use nix::sys::signal::Signal;
 use oarlock_client::op;
-use oarlock_test_cluster::{free_ports, wait_for_value};
+use oarlock_test_cluster::{NEVER, PATIENCE, free_ports, wait_for_value};
 use std::io::Write;
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ async fn the_process_outlasts_a_missing_key_a_failed_reload_and_a_restart_of_the
     fixture.put("/a", "2").await;
     fixture.cluster.compact(0).await;
     fixture.wait_for("loaded", |loaded| loaded == "2").await;
-    assert!(render.stop(TIMEOUT).await.is_some_and(|status| status.success()));
+    assert!(render.stop(PATIENCE).await.is_some_and(|status| status.success()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -38,7 +38,8 @@ async fn a_signal_ends_a_check_that_hangs_and_leaves_no_file() {
     fixture.wait_for("checked", |path| path.ends_with('\n')).await;
     let new_file = std::path::PathBuf::from(fixture.read("checked").trim());
     assert!(new_file.exists());
-    assert!(render.stop(TIMEOUT / 2).await.is_some_and(|status| status.success()));
+    assert!(render.stop(PATIENCE).await.is_some_and(|status| status.success()));
+    assert!(!render.log().contains("was killed after"), "only its timeout has ended the check");
     assert!(!new_file.exists() && !fixture.path("out").exists());
 }
 
@@ -80,10 +81,9 @@ async fn a_hangup_loads_a_template_that_works_and_metrics_show_what_fails() {
 
     for (value, expected) in [("bad", true), ("good", false)] {
         fixture.put("/a", value).await;
-        wait_for_value(TIMEOUT, async || is_failing(&address, "update"), |failing| *failing == expected)
-            .await;
+        wait_for_value(async || is_failing(&address, "update"), |failing| *failing == expected).await;
     }
-    assert!(render.stop(TIMEOUT).await.is_some_and(|status| status.success()));
+    assert!(render.stop(PATIENCE).await.is_some_and(|status| status.success()));
 }
 
 /// The writer never pauses for as long as ends a burst. Each of its transactions sets two keys and an instance's port to
@@ -91,7 +91,7 @@ async fn a_hangup_loads_a_template_that_works_and_metrics_show_what_fails() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_rendering_sees_one_revision_while_writes_never_end() {
     let fixture = RenderFixture::start(1).await;
-    let session = fixture.client.session().timeout(TIMEOUT).open().await.expect("a session");
+    let session = fixture.client.session().timeout(NEVER).open().await.expect("a session");
     let leadership = session.election("e").campaign("0").await.expect("it is vacant");
     let writer = async {
         for number in 1..u16::MAX {
@@ -129,7 +129,7 @@ async fn changes_arrive_although_the_first_member_falls_silent() {
     // The process knows only this member at first, so it is connected to it.
     fixture.oarlock = oarlock_test_cluster::Oarlock::new(&[others.remove(silent)]);
     fixture.client = oarlock_client::Client::builder()
-        .deadline(TIMEOUT)
+        .deadline(PATIENCE)
         .discover(false)
         .connect(others)
         .await

@@ -6,14 +6,10 @@ mod nginx;
 mod once;
 
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, ServerProcess, wait_for_value};
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, PATIENCE, ServerProcess, wait_for_value};
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 use tempfile::TempDir;
-
-/// Time within which a condition must hold, even on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A cluster, and a directory in which `oarlock render` turns the file `template` into the file `out`.
 struct RenderFixture {
@@ -26,7 +22,7 @@ struct RenderFixture {
 impl RenderFixture {
     async fn start(members: usize) -> Self {
         let cluster = Cluster::start(members, &[]).await;
-        let client = Client::builder().deadline(TIMEOUT).connect(cluster.endpoints()).await;
+        let client = Client::builder().deadline(PATIENCE).connect(cluster.endpoints()).await;
         Self {
             client: client.expect("the cluster is ready"),
             oarlock: Oarlock::new(&cluster.endpoints()),
@@ -80,6 +76,6 @@ impl RenderFixture {
     async fn wait_for(&self, name: &str, is_expected: impl Fn(&str) -> bool) {
         // The log is read for the message of a failure.
         let read = async || (self.read(name), self.read("log"));
-        wait_for_value(TIMEOUT, read, |(text, _)| is_expected(text)).await;
+        wait_for_value(read, |(text, _)| is_expected(text)).await;
     }
 }

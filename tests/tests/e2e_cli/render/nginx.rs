@@ -1,9 +1,9 @@
 //! A real nginx with rendered upstreams.
 
-use super::{RenderFixture, TIMEOUT};
+use super::RenderFixture;
 use nix::sys::signal::Signal;
 use oarlock_client::registry::{Instance, Registration};
-use oarlock_test_cluster::{ServerProcess, free_ports};
+use oarlock_test_cluster::{PATIENCE, ServerProcess, free_ports};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
@@ -31,7 +31,7 @@ struct NginxProcess(ServerProcess);
 impl Drop for NginxProcess {
     fn drop(&mut self) {
         self.0.signal(Signal::SIGTERM);
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + PATIENCE;
         while self.0.exit_status().is_none() && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -59,7 +59,7 @@ impl WebInstance {
 fn get(port: u16, path: &str) -> Result<String, String> {
     let exchange = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_read_timeout(Some(PATIENCE))?;
         stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
         let mut response = String::new();
         stream.read_to_string(&mut response).map(|_| response)

@@ -1,6 +1,6 @@
 //! Tests the step that reconciles databases: its dry run, and the loss that it reports.
 
-use super::{CONDITION, PATIENCE, RunbookDirectory, status};
+use super::{CONDITION, RunbookDirectory, status};
 use oarlock_atomic::journal::JournalDatabase;
 use oarlock_client::milliseconds::now_ms;
 use oarlock_test_cluster::{Cluster, Oarlock};
@@ -15,7 +15,6 @@ const RECONCILE: &str = "[[step]]\njournal = 'reconcile'\n";
 async fn the_loss_has_its_upper_bound_first_and_is_nothing_only_with_a_proof() {
     let Some(server) = block_in_place(|| postgres(&[])) else { return };
     let cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let directory = RunbookDirectory::new(RECONCILE);
     let agent = |url: &str| format!("[[resource]]\nname = 'orders'\nurl = '{url}'\n[journal]\n");

@@ -1,6 +1,6 @@
 //! Tests that a dry run finds the mistakes in programs, files and locks that would stop a run in an outage.
 
-use super::{CONDITION, PATIENCE, RunbookDirectory, USAGE, killed};
+use super::{CONDITION, RunbookDirectory, USAGE, killed};
 use oarlock_client::Client;
 use oarlock_test_cluster::{Cluster, Oarlock, TwoSites};
 use std::io::{BufRead, BufReader};
@@ -10,7 +10,6 @@ use std::time::Duration;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dry_run_finds_programs_that_cannot_start_and_runs_the_tests_of_steps() {
     let cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let directory = RunbookDirectory::new("");
     for (name, script) in [

@@ -8,7 +8,9 @@ mod traffic;
 
 use nix::sys::signal::Signal;
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, TwoSites, send_signal};
+use oarlock_test_cluster::{
+    Cluster, CommandOutput, DEFAULT_ELECTIONS, Oarlock, PATIENCE, TwoSites, send_signal,
+};
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
@@ -18,7 +20,6 @@ use std::time::{Duration, Instant};
 const USAGE: i32 = 2;
 const CONDITION: i32 = 4;
 const LOST: i32 = 8;
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Script that stops a command once at a named place, until the file `open` exists.
 const GATE: &str =
@@ -127,7 +128,6 @@ fn states(oarlock: &Oarlock) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_runbook_is_refused_before_its_first_step() {
     let cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     for (step, code, message) in [
         ("rn = 'true'", USAGE, "line 5: unknown field `rn`"),
@@ -171,7 +171,6 @@ async fn a_wrong_runbook_is_refused_before_its_first_step() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_step_stops_the_run_and_says_what_to_type() {
     let cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let middle = "[[step]]\nrun = 'sleep 600'\ntimeout = '200ms'\nmay_fail = true\n\
         [[step]]\nname = 'the \"fix\"'\nrun = 'test -e fixed'\n\
@@ -211,7 +210,6 @@ async fn a_failed_step_stops_the_run_and_says_what_to_type() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_runner_without_its_lock_changes_nothing() {
     let cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let slow = "[[step]]\nrun = 'sh gate slow'\n";
     let directory = RunbookDirectory::new(&format!("{slow}{}", unchecked_step("last")));
@@ -234,7 +232,6 @@ async fn a_runner_without_its_lock_changes_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_step_has_not_failed() {
     let cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let directory =
         RunbookDirectory::new(&format!("{}may_fail = true\n{}", gated_step("one"), unchecked_step("two")));
@@ -249,7 +246,6 @@ async fn an_interrupted_step_has_not_failed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_check_that_times_out_does_not_repeat_a_command() {
     let cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let check = "check = 'test -e effects && sleep 600'\ntimeout = '2s'\n";
     let directory = RunbookDirectory::new(&format!("{}{check}", unchecked_step("one")));
@@ -261,7 +257,7 @@ async fn a_check_that_times_out_does_not_repeat_a_command() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_run_is_not_resumed_after_a_failover_has_undone_its_switchover() {
-    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let at_b = sites.oarlock("b");
     let steps = "[[step]]\nsite = 'switchover a'\n[[step]]\nrun = 'test -e fixed'\n";
     let directory = RunbookDirectory::new(&format!("{steps}{}", unchecked_step("fence")));
@@ -306,7 +302,7 @@ async fn a_run_is_resumed_from_the_other_site_after_a_kill_at_each_boundary() {
 
 /// Kills the runner at a gate together with the site that leads then, and resumes the run at the other site.
 async fn lose_runner_and_site(gate: &str) {
-    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let directory = RunbookDirectory::new(
         &[unchecked_step("one"), gated_step("two"), unchecked_step("three"), gated_step("four")].concat(),
     );
@@ -337,7 +333,7 @@ async fn a_run_survives_its_runner_and_its_site_at_each_boundary() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_begins_in_a_file_and_runs_once_for_two_people() {
-    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let (at_a, at_b) = (sites.oarlock("a"), sites.oarlock("b"));
     let failover = "[[step]]\nsite = 'failover b'\npause = '1s'\n".to_owned();
     let directory = RunbookDirectory::new(

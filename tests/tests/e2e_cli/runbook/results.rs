@@ -1,7 +1,7 @@
 //! Tests that the result of a run is true: it belongs to this file, its effects are there, and it names what went wrong.
 
-use super::{CONDITION, PATIENCE, RunbookDirectory, killed, status, unchecked_step};
-use oarlock_test_cluster::{Cluster, Oarlock, TwoSites};
+use super::{CONDITION, RunbookDirectory, killed, status, unchecked_step};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, Oarlock, TwoSites};
 use serde_json::{Value, json};
 
 pub(super) const PROMOTE: &str =
@@ -9,7 +9,6 @@ pub(super) const PROMOTE: &str =
 
 pub(super) async fn one_member() -> (Cluster, Oarlock) {
     let cluster = Cluster::start(1, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     (cluster, oarlock)
 }
@@ -73,7 +72,7 @@ async fn a_finished_run_fails_when_its_effects_are_gone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_finished_failover_fails_after_the_hand_back() {
-    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let at_b = sites.oarlock("b");
     let directory = RunbookDirectory::new("[[step]]\nsite = 'failover b'\npause = 0\n");
     sites.kill("a");
@@ -193,7 +192,7 @@ async fn records_of_release_0_3_are_resumed_and_shown() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_status_is_shown_without_a_leader() {
-    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let directory = RunbookDirectory::new("[[step]]\nrun = 'sh gate slow'\n");
     let at_a = sites.oarlock("a");
     at_a.text(&["put", "/oarlock/names/orders", r#"{"target":"b-1"}"#]);
@@ -212,7 +211,7 @@ async fn the_status_is_shown_without_a_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn names_are_put_on_hold_before_the_pause_of_a_failover_ends() {
-    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let at_b = sites.oarlock("b");
     for target in ["hold-b", "b"] {
         let record = format!(r#"{{"address":"127.0.0.9","metadata":{{"oarlock-target":"{target}"}}}}"#);

@@ -1,7 +1,7 @@
 //! Tests old and empty data directories while `oarlock upgrade hold` keeps an earlier release level.
 
 use super::{
-    PATIENCE, acknowledge_before, assert_answers, assert_is_refused, assert_stops, at, copy_directory,
+    acknowledge_before, assert_answers, assert_is_refused, assert_stops, at, copy_directory,
     replace_directory,
 };
 use oarlock_test_cluster::{Cluster, previous};
@@ -11,7 +11,6 @@ use std::path::Path;
 /// Starts three members of the previous release, and holds their level.
 async fn start_held(previous: &Path) -> Cluster {
     let cluster = Cluster::start_with(previous, 3, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
     at(&cluster.members[0]).text(&["--timeout", "60s", "upgrade", "hold"]);
     cluster
 }
@@ -23,7 +22,7 @@ async fn upgrade_all(cluster: &mut Cluster) {
         member.options.program = None;
         member.start();
     }
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
 }
 
 /// Puts a copy in the place of the first member's directory, after a write that the copy lacks.

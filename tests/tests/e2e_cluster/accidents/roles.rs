@@ -1,8 +1,7 @@
 //! Tests old and empty data directories at the leader and at a learner.
 
 use super::{
-    PATIENCE, acknowledge_before, assert_answers, assert_is_refused, assert_stops, copy_directory,
-    replace_directory,
+    acknowledge_before, assert_answers, assert_is_refused, assert_stops, copy_directory, replace_directory,
 };
 use oarlock_test_cluster::Cluster;
 
@@ -27,7 +26,7 @@ async fn a_learner_stops_with_an_old_copy_and_is_refused_with_an_empty_directory
     let learner = cluster.join_learner("n4").await;
     let copy = copy_directory(&mut cluster.members[learner]);
     cluster.members[learner].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     acknowledge_before(&cluster.members[..learner], &cluster.members[learner..]).await;
     replace_directory(&mut cluster.members[learner], Some(&copy));
     // A new leader does not know how far the learner had come.

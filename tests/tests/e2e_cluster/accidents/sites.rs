@@ -1,8 +1,7 @@
 //! Tests sites whose data directories all went back, or were all emptied.
 
 use super::{
-    PATIENCE, acknowledge_before, assert_answers, assert_is_refused, assert_stops, copy_directory,
-    replace_directory,
+    acknowledge_before, assert_answers, assert_is_refused, assert_stops, copy_directory, replace_directory,
 };
 use oarlock_test_cluster::TwoSites;
 use std::path::PathBuf;
@@ -22,7 +21,7 @@ async fn copy_site(sites: &mut TwoSites, site: &str) -> Vec<PathBuf> {
     sites.kill(site);
     let copies = sites.members(site).iter_mut().map(copy_directory).collect();
     sites.restart(site);
-    sites.cluster.wait_ready(PATIENCE).await;
+    sites.cluster.wait_ready().await;
     copies
 }
 
@@ -136,5 +135,5 @@ async fn an_old_copy_that_uses_a_term_again_overrules_the_following_site_which_k
     let mut files =
         std::fs::read_dir(follower.options.data_dir.join("member")).expect("it is there").flatten();
     assert!(files.any(|file| file.file_name().to_string_lossy().starts_with("diverged-")));
-    sites.cluster.wait_equal_digests(PATIENCE).await;
+    sites.cluster.wait_equal_digests().await;
 }

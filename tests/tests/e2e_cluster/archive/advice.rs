@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_points_to_check_and_check_names_a_remedy() {
-    let cluster = started(1, &[]).await;
+    let cluster = Cluster::start(1, &[]).await;
     let mut archive = TestArchive::new(&cluster);
     archive.start(&[]);
     archive.wait_for(0).await;
@@ -23,7 +23,7 @@ async fn status_points_to_check_and_check_names_a_remedy() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_archiver_that_cannot_sign_off_warns() {
-    let mut cluster = started(1, &[]).await;
+    let mut cluster = Cluster::start(1, &[]).await;
     let mut archive = TestArchive::new(&cluster);
     archive.start(&[]);
     archive.wait_for(0).await;

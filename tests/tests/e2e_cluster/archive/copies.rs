@@ -26,7 +26,7 @@ async fn with_snapshots(cluster: &Cluster) -> TestArchive {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_has_missed_expired_files_fails_the_check() {
-    let cluster = started(1, &[]).await;
+    let cluster = Cluster::start(1, &[]).await;
     let mut archive = with_snapshots(&cluster).await;
     let copy = cluster.directory().join("copy");
     copy_into(&copy, &[archive.files(".start").remove(0), archive.files(".snapshot").remove(0)]);
@@ -41,7 +41,7 @@ async fn a_copy_that_has_missed_expired_files_fails_the_check() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn history_goes_on_after_damage_and_names_what_it_could_not_search() {
-    let cluster = started(1, &[]).await;
+    let cluster = Cluster::start(1, &[]).await;
     let archive = with_snapshots(&cluster).await;
     let history = |dir: &str, flags: &[&str]| {
         archive.oarlock.run(&[&["-o", "json", "history", "--prefix", "/", "--archive", dir], flags].concat())
@@ -70,7 +70,7 @@ async fn history_goes_on_after_damage_and_names_what_it_could_not_search() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_at_a_relative_time_names_the_moment_for_the_other_members() {
-    let cluster = started(1, &[]).await;
+    let cluster = Cluster::start(1, &[]).await;
     let mut archive = TestArchive::new(&cluster);
     archive.start(&[]);
     archive.wait_for(1).await;
@@ -103,14 +103,14 @@ async fn a_restore_at_a_relative_time_names_the_moment_for_the_other_members() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_names_its_oldest_revision_for_an_earlier_time() {
-    let cluster = started(1, &[]).await;
+    let cluster = Cluster::start(1, &[]).await;
     let mut archive = TestArchive::new(&cluster);
     archive.start(&[]);
     archive.wait_for(1).await;
     let mut restored = Cluster::prepare(1, &[]);
     assert_eq!(archive.restore(&restored, &["--revision", "1"]).code, 0);
     restored.members[0].start();
-    restored.wait_ready(PATIENCE).await;
+    restored.wait_ready().await;
     let oarlock = Oarlock::new(&restored.endpoints());
     for writes in 0..2 {
         let message = oarlock.fails(3, &["restore", "/", "--at", "2020-01-01"]);

@@ -3,7 +3,7 @@
 use super::*;
 use jiff::{SignedDuration, Timestamp};
 use oarlock_faults::clock::Clock;
-use oarlock_test_cluster::MemberProcess;
+use oarlock_test_cluster::{MemberProcess, PATIENCE};
 
 const AGE: &str = "oarlock_archive_age_seconds";
 const LOSS: &str = "until there is a new snapshot";
@@ -31,7 +31,7 @@ pub(super) async fn assert_reported_moment_restores(archive: &TestArchive, addre
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_and_damaged_files_are_noticed_and_replaced_by_a_snapshot() {
-    let cluster = started(1, &[]).await;
+    let cluster = Cluster::start(1, &[]).await;
     let mut archive = TestArchive::new(&cluster);
     let mut model = PutModel::default();
     let client = connect(&cluster, None).await;
@@ -60,7 +60,7 @@ async fn removed_and_damaged_files_are_noticed_and_replaced_by_a_snapshot() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_archiver_that_stops_does_not_name_a_moment_whose_files_are_gone() {
-    let mut cluster = started(1, &[]).await;
+    let mut cluster = Cluster::start(1, &[]).await;
     let mut archive = TestArchive::new(&cluster);
     start_with_metrics(&mut archive, &[]).await;
     cluster.members[0].kill();
@@ -75,14 +75,14 @@ async fn an_archiver_that_stops_does_not_name_a_moment_whose_files_are_gone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_archive_is_old_while_foreign_files_outnumber_its_own() {
-    let other_cluster = started(1, &[]).await;
+    let other_cluster = Cluster::start(1, &[]).await;
     let mut other = TestArchive::new(&other_cluster);
     start_with_metrics(&mut other, &["--snapshot-every", "1ms"]).await;
     for _ in 0..4 {
         other.write_snapshot("/other").await;
     }
     other.process.stop(PATIENCE).await;
-    let cluster = started(1, &[]).await;
+    let cluster = Cluster::start(1, &[]).await;
     let mut archive = TestArchive::new(&cluster);
     let address = start_with_metrics(&mut archive, &[]).await;
     let foreign = [other.files(".snapshot"), other.files(".entries")].concat();
@@ -98,13 +98,13 @@ async fn an_archive_is_old_while_foreign_files_outnumber_its_own() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_that_a_new_member_lacks_come_from_one_that_the_flags_do_not_name() {
-    let mut cluster = started(1, &["--snapshot-count=10"]).await;
+    let mut cluster = Cluster::start(1, &["--snapshot-count=10"]).await;
     let mut archive = TestArchive::new(&cluster);
     let address = start_with_metrics(&mut archive, &[]).await;
     archive.process.kill();
     PutModel::default().write(&connect(&cluster, None).await, 50).await;
     let new = cluster.join("n2").await;
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     archive.start(&["--endpoints", &cluster.members[new].client_url(), "--metrics-listen", &address]);
     archive.wait_for_log("no longer has", 1).await;
     assert_reported_moment_restores(&archive, &address).await;
@@ -113,7 +113,7 @@ async fn entries_that_a_new_member_lacks_come_from_one_that_the_flags_do_not_nam
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_archiver_ends_when_one_member_goes_on_as_a_new_cluster() {
-    let mut cluster = started(3, &[]).await;
+    let mut cluster = Cluster::start(3, &[]).await;
     let mut archive = TestArchive::new(&cluster);
     start_with_metrics(&mut archive, &[]).await;
     cluster.members.iter_mut().for_each(MemberProcess::kill);
@@ -137,8 +137,8 @@ async fn clocks_that_jump_neither_remove_files_nor_hide_a_dead_cluster() {
         command
     };
     cluster.members[0].start_with(with_clock);
-    cluster.wait_ready(PATIENCE).await;
-    cluster.wait_risen(PATIENCE).await;
+    cluster.wait_ready().await;
+    cluster.wait_risen().await;
     let mut archive = TestArchive::new(&cluster);
     let address = format!("127.0.0.1:{}", free_ports(1)[0]);
     let flags = ["--snapshot-every", "1ms", "--metrics-listen", &address];
@@ -163,7 +163,7 @@ async fn clocks_that_jump_neither_remove_files_nor_hide_a_dead_cluster() {
     Clock::forget(archive.process.kill().expect("it runs"));
 
     cluster.members[0].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     archive.start(&[&flags[..], &["--keep", "1h"]].concat());
     archive.write_snapshot("/corrected").await;
     assert_reported_moment_restores(&archive, &address).await;

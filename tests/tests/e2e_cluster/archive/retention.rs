@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shorter_retention_needs_a_confirmation_and_a_member_of_the_archive() {
-    let cluster = started(1, &[]).await;
+    let cluster = Cluster::start(1, &[]).await;
     let mut archive = TestArchive::new(&cluster);
     let often = ["--snapshot-every", "1ms"];
     archive.start(&[&often[..], &["--keep", "90d"]].concat());
@@ -15,7 +15,7 @@ async fn a_shorter_retention_needs_a_confirmation_and_a_member_of_the_archive() 
     assert!(log.lines().next().is_some_and(|first| first.ends_with("keeping the last 90days")), "{log}");
     let oldest = archive.files(".snapshot").remove(0);
 
-    let other_cluster = started(1, &[]).await;
+    let other_cluster = Cluster::start(1, &[]).await;
     let other = Oarlock::new(&other_cluster.endpoints());
     other.fails(2, &["archive", "run", "--to", &archive.dir, "--keep", "1ms", "--shorten"]);
     assert!(oldest.exists());

@@ -1,8 +1,8 @@
 //! Tests members whose addresses change, lead through proxies, or lead to the wrong place for a while.
 
-use super::{TIMEOUT, advised, rejoin, start_with_key};
+use super::{advised, rejoin, start_with_key};
 use crate::accidents::{acknowledge_before, assert_answers, at, copy_directory, replace_directory};
-use oarlock_test_cluster::{Cluster, MemberProcess, TestProxy, eventually, free_ports};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, TestProxy, eventually, free_ports};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -35,14 +35,15 @@ impl ProxiedName {
     }
 }
 
-/// Starts three members that reach each other only through proxies.
-async fn start_behind_proxies() -> (Cluster, Vec<ProxiedName>) {
-    let mut cluster = Cluster::prepare(3, &[]);
+/// Starts three members that reach each other only through proxies. A proxy accepts connections for a killed member, too,
+/// so a killed leader only seems silent.
+async fn start_behind_proxies(flags: &[&str]) -> (Cluster, Vec<ProxiedName>) {
+    let mut cluster = Cluster::prepare(3, flags);
     let mut names = Vec::new();
     let mut listed = Vec::new();
     for member in &mut cluster.members {
         let name = ProxiedName::start(member.options.peer_port).await;
-        member.options.flags = vec!["--initial-advertise-peer-urls".to_owned(), name.url.clone()];
+        member.options.flags.extend(["--initial-advertise-peer-urls".to_owned(), name.url.clone()]);
         listed.push(format!("{}={}", member.name(), name.url));
         names.push(name);
     }
@@ -51,18 +52,18 @@ async fn start_behind_proxies() -> (Cluster, Vec<ProxiedName>) {
         member.options.initial_cluster = listed.join(",");
         member.start();
     }
-    cluster.wait_risen(TIMEOUT).await;
+    cluster.wait_risen().await;
     at(&cluster.members[0]).retry(&["put", "/k", "kept"]).await;
     (cluster, names)
 }
 
 /// Starts three members, of which only clients reach one. Returns its endpoint, and that of the leader.
 pub(crate) async fn start_with_cut_off_member() -> (Cluster, [String; 2]) {
-    let (mut cluster, names) = start_behind_proxies().await;
+    let (mut cluster, names) = start_behind_proxies(&[]).await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % cluster.members.len();
     assert_answers(&cluster.members[follower], "kept").await;
-    cluster.members[follower].stop(TIMEOUT).await;
+    cluster.members[follower].stop().await;
 
     // The other two keep the connections that they have.
     let nowhere = free_ports(1)[0];
@@ -75,7 +76,7 @@ pub(crate) async fn start_with_cut_off_member() -> (Cluster, [String; 2]) {
 
 /// Restarts n3, and then n1, while all calls for n3 go to `port`. The calls of n3 arrive.
 async fn assert_survives_calls_to(port: impl FnOnce(&Cluster) -> u16) {
-    let (mut cluster, names) = start_behind_proxies().await;
+    let (mut cluster, names) = start_behind_proxies(&[DEFAULT_ELECTIONS]).await;
     names[2].point_to(port(&cluster));
     cluster.members[2].kill();
     cluster.members[2].options.peer_port = free_ports(1)[0];
@@ -116,7 +117,7 @@ async fn stale_dns_that_leads_to_an_empty_cluster_stops_nobody() {
 
 /// Starts n3 on an old directory, while it cannot reach the addresses that it has stored for the others.
 async fn start_old_directory_without_witnesses() -> (Cluster, Vec<ProxiedName>) {
-    let (mut cluster, names) = start_behind_proxies().await;
+    let (mut cluster, names) = start_behind_proxies(&[DEFAULT_ELECTIONS]).await;
     assert_answers(&cluster.members[2], "kept").await;
     let old = copy_directory(&mut cluster.members[2]);
     cluster.members[2].start();
@@ -141,7 +142,7 @@ async fn a_directory_from_before_the_others_moved_is_replaced() {
         at(member).retry(&["member", "update", member.name(), "--peer-urls", &url]).await;
     }
     for member in &mut cluster.members[..2] {
-        member.options.flags.clear();
+        member.options.flags = vec![DEFAULT_ELECTIONS.to_owned()];
         restart_and_serve(member).await;
     }
 
@@ -157,13 +158,13 @@ async fn an_old_directory_waits_until_it_reaches_a_witness_and_is_then_replaced(
     for (name, member) in names.iter().zip(&cluster.members) {
         name.point_to(member.options.peer_port);
     }
-    assert_eq!(cluster.members[2].wait_exit(TIMEOUT).await, Some(4), "{}", cluster.members[2].last_words());
+    assert_eq!(cluster.members[2].wait_exit().await, Some(4), "{}", cluster.members[2].last_words());
     let message = cluster.members[2].log();
     rejoin(&mut cluster, 2, 0, &advised(&message, "replace")).await;
 }
 
 async fn restart_and_serve(member: &mut MemberProcess) {
-    member.replace(None, TIMEOUT).await;
+    member.replace(None).await;
     assert_answers(member, "kept").await;
 }
 
@@ -175,7 +176,7 @@ async fn a_lone_member_records_its_address_unless_the_recorded_one_works() {
     cluster.members[0].options.peer_port = port;
     restart_and_serve(&mut cluster.members[0]).await;
     let is_recorded = async || cluster.list_members(0).await[0].peer_urls == [url.as_str()];
-    eventually(TIMEOUT, "the new address is recorded", is_recorded).await;
+    eventually("the new address is recorded", is_recorded).await;
 
     let proxy = TestProxy::start(port).await;
     at(&cluster.members[0]).retry(&["member", "update", "n1", "--peer-urls", &proxy.url]).await;

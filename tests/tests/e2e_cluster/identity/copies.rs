@@ -1,6 +1,6 @@
 //! Tests copies of data directories that run at other addresses, as on a staging system.
 
-use super::{TIMEOUT, advised, assert_waits, rejoin, start_with_key, wait_for_finding};
+use super::{advised, assert_waits, rejoin, start_with_key, wait_for_finding};
 use crate::accidents::{acknowledge_before, assert_answers, at, copy_directory, replace_directory};
 use oarlock_test_cluster::{MemberOptions, MemberProcess, free_ports};
 use std::slice::from_ref;
@@ -23,7 +23,7 @@ async fn a_twin_stays_refused_until_the_operator_moves_the_member() {
     let mut cluster = start_with_key(3).await;
     let mut twin = copy_of(&mut cluster.members[2]);
     cluster.members[2].start();
-    cluster.wait_ready(TIMEOUT).await;
+    cluster.wait_ready().await;
     twin.start();
     let message = wait_for_finding(&cluster.members[0], "split-brain").await;
     for member in &cluster.members[..2] {
@@ -36,7 +36,7 @@ async fn a_twin_stays_refused_until_the_operator_moves_the_member() {
     cluster.members.iter_mut().for_each(MemberProcess::kill);
     replace_directory(&mut twin, Some(&cluster.members[2].options.data_dir));
     cluster.members[..2].iter_mut().for_each(MemberProcess::start);
-    cluster.wait_ready(TIMEOUT).await;
+    cluster.wait_ready().await;
     twin.start();
     wait_for_finding(&cluster.members[0], "split-brain").await;
     assert!(!twin.is_ready().await);
@@ -49,7 +49,7 @@ async fn a_twin_stays_refused_until_the_operator_moves_the_member() {
 async fn a_learner_that_has_followed_a_copy_stops_no_voter_for_good() {
     let mut cluster = start_with_key(1).await;
     cluster.join_learner("n2").await;
-    assert!(cluster.members[0].stop(TIMEOUT).await);
+    assert!(cluster.members[0].stop().await);
     let mut copy = copy_of(&mut cluster.members[0]);
     copy.start();
     for _ in 0..20 {
@@ -63,7 +63,7 @@ async fn a_learner_that_has_followed_a_copy_stops_no_voter_for_good() {
     let message = assert_waits(&cluster.members[0]).await;
     at(&cluster.members[0]).text(&advised(&message, "overrule"));
     assert_answers(&cluster.members[0], "kept").await;
-    cluster.members[0].replace(None, TIMEOUT).await;
+    cluster.members[0].replace(None).await;
     assert_answers(&cluster.members[0], "kept").await;
 
     let message = wait_for_finding(&cluster.members[0], "split-brain").await;
@@ -101,7 +101,7 @@ async fn a_proof_is_overruled_only_by_accepting_the_loss() {
     cluster.members.iter_mut().for_each(MemberProcess::start);
 
     let member = &mut cluster.members[1];
-    assert_eq!(member.wait_exit(TIMEOUT).await, Some(4), "{}", member.last_words());
+    assert_eq!(member.wait_exit().await, Some(4), "{}", member.last_words());
     let message = member.log();
     let command = advised(&message, "overrule");
     let without_flag = command.strip_suffix(&["--accept-data-loss"]).expect("a proof demands the flag");

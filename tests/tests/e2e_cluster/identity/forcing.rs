@@ -1,6 +1,6 @@
 //! Tests `--force-new-cluster` where it was not meant.
 
-use super::{TIMEOUT, advised, assert_waits, finding, rejoin, start_with_key, wait_for_finding};
+use super::{advised, assert_waits, finding, rejoin, start_with_key, wait_for_finding};
 use crate::accidents::{assert_answers, at};
 use oarlock_test_cluster::{Cluster, MemberProcess, eventually, free_ports};
 
@@ -11,13 +11,13 @@ async fn force(member: &mut MemberProcess) {
     member.options.flags.push(FORCE.to_owned());
     member.start();
     member.wait_for_log("goes on alone").await;
-    eventually(TIMEOUT, "the forced member serves", async || member.is_ready().await).await;
+    eventually("the forced member serves", async || member.is_ready().await).await;
 }
 
 /// Stops the first two members, and forces the third.
 async fn recover() -> Cluster {
     let mut cluster = start_with_key(3).await;
-    assert!(cluster.members[2].stop(TIMEOUT).await);
+    assert!(cluster.members[2].stop().await);
     cluster.members.iter_mut().for_each(MemberProcess::kill);
     force(&mut cluster.members[2]).await;
     cluster
@@ -30,11 +30,11 @@ async fn a_flag_is_refused_also_if_only_the_log_has_the_others_addresses() {
         cluster.members[position].kill();
         cluster.members[position].options.peer_port = port;
         cluster.members[position].start();
-        cluster.wait_ready(TIMEOUT).await;
+        cluster.wait_ready().await;
         let url = format!("http://127.0.0.1:{port}");
         let is_recorded =
             async || cluster.list_members(2).await.iter().any(|one| one.peer_urls == [url.as_str()]);
-        eventually(TIMEOUT, "the new address is recorded", is_recorded).await;
+        eventually("the new address is recorded", is_recorded).await;
     }
 
     cluster.members[2].kill();
@@ -51,7 +51,7 @@ async fn a_flag_on_all_members_is_refused_and_then_spent() {
         member.options.flags.push(FORCE.to_owned());
         member.start();
     }
-    cluster.wait_ready(TIMEOUT).await;
+    cluster.wait_ready().await;
     assert_eq!(cluster.list_members(2).await.len(), 3);
     wait_for_finding(&cluster.members[0], "force-flag-set").await;
 
@@ -74,14 +74,13 @@ async fn a_majority_outlives_a_forced_member_also_through_restarts() {
     wait_for_finding(&cluster.members[2], "split-brain").await;
     for member in &mut cluster.members[..2] {
         assert_answers(member, "kept").await;
-        member.replace(None, TIMEOUT).await;
+        member.replace(None).await;
         assert_answers(member, "kept").await;
     }
 
     // The new member joins with the flag, which must not stay armed.
     rejoin(&mut cluster, 2, 0, &advised(&message, "replace")).await;
-    eventually(TIMEOUT, "the finding ends", async || finding(&cluster.members[0], "split-brain").is_none())
-        .await;
+    eventually("the finding ends", async || finding(&cluster.members[0], "split-brain").is_none()).await;
     cluster.members.iter_mut().for_each(MemberProcess::kill);
     cluster.members[2].start();
     cluster.members[2].wait_for_log("was spent by an earlier start").await;
@@ -143,7 +142,7 @@ async fn a_stop_of_release_0_4_can_be_undone() {
         for program in [member.options.program.clone(), None] {
             member.options.program = program;
             member.start();
-            assert_eq!(member.wait_exit(TIMEOUT).await, Some(4), "{}", member.last_words());
+            assert_eq!(member.wait_exit().await, Some(4), "{}", member.last_words());
         }
         at(member).text(&advised(&member.log(), "overrule"));
         member.start();

@@ -1,6 +1,6 @@
 //! Tests emptied members whose founding flags no longer compute the id of their cluster.
 
-use super::{TIMEOUT, advised, rejoin, start_with_key, wait_for_finding};
+use super::{advised, rejoin, start_with_key, wait_for_finding};
 use crate::accidents::{assert_answers, at, replace_directory};
 use oarlock_test_cluster::{Cluster, MemberProcess, eventually};
 use oarlock_tests::put;
@@ -15,7 +15,7 @@ fn make_lone_founder(member: &mut MemberProcess) {
 async fn assert_refused_and_repair(mut cluster: Cluster) {
     let member = &mut cluster.members[2];
     member.start();
-    assert_eq!(member.wait_exit(TIMEOUT).await, Some(1), "{}", member.last_words());
+    assert_eq!(member.wait_exit().await, Some(1), "{}", member.last_words());
     assert!(!member.options.data_dir.join("member").exists(), "a refusal stores nothing");
     let message = member.last_words();
     assert!(message.contains("has a member at this one's address"), "{message}");
@@ -52,14 +52,14 @@ async fn another_lone_founder_refuses_clients_while_the_cluster_calls_it() {
     }
 
     cluster.members[..2].iter_mut().for_each(MemberProcess::kill);
-    eventually(TIMEOUT, "the address is free", async || cluster.members[2].is_ready().await).await;
+    eventually("the address is free", async || cluster.members[2].is_ready().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mistyped_address_in_another_cluster_stops_no_single_member() {
     let mut cluster = start_with_key(1).await;
     let member = &mut cluster.members[0];
-    member.replace(None, TIMEOUT).await;
+    member.replace(None).await;
     let other = Cluster::start(1, &[]).await;
     let address = format!("http://127.0.0.1:{}", member.options.peer_port);
     at(&other.members[0]).retry(&["member", "add", "n2", "--peer-urls", &address]).await;

@@ -8,17 +8,18 @@ mod refused_starts;
 mod unknown_members;
 
 use crate::accidents::{assert_answers, at};
-use oarlock_test_cluster::{Cluster, MemberProcess, wait_for_value};
+use oarlock_test_cluster::{Cluster, MemberProcess, stays_pending, wait_for_value};
 use oarlock_tests::read;
 use serde_json::Value;
 use std::time::Duration;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
-
 /// Starts a cluster in which every member has `/k` with the value `kept`.
 async fn start_with_key(members: usize) -> Cluster {
-    let cluster = Cluster::start(members, &[]).await;
-    cluster.wait_risen(TIMEOUT).await;
+    write_key(Cluster::start(members, &[]).await).await
+}
+
+/// Gives `/k` the value `kept`, and waits until every member has it.
+async fn write_key(cluster: Cluster) -> Cluster {
     at(&cluster.members[0]).retry(&["put", "/k", "kept"]).await;
     for member in &cluster.members {
         assert_answers(member, "kept").await;
@@ -34,7 +35,7 @@ fn finding(member: &MemberProcess, code: &str) -> Option<String> {
 }
 
 async fn wait_for_finding(member: &MemberProcess, code: &str) -> String {
-    wait_for_value(TIMEOUT, async || finding(member, code), Option::is_some).await.expect("it was awaited")
+    wait_for_value(async || finding(member, code), Option::is_some).await.expect("it was awaited")
 }
 
 /// Returns the arguments of the last command `oarlock member VERB …` that a message names.
@@ -65,7 +66,7 @@ pub async fn assert_waits(member: &MemberProcess) -> String {
     let is_refused = |result: &Result<_, tonic::Status>| {
         result.as_ref().is_err_and(|status| status.message().contains("this member waits"))
     };
-    drop(wait_for_value(TIMEOUT, async || read(member, "/k").await, is_refused).await);
+    drop(wait_for_value(async || read(member, "/k").await, is_refused).await);
     assert!(!member.is_ready().await);
     member.wait_for_log("`oarlock member overrule").await;
     member.log()
@@ -75,6 +76,6 @@ pub async fn assert_waits(member: &MemberProcess) -> String {
 async fn a_reload_does_not_end_a_member_without_tls() {
     let mut cluster = start_with_key(1).await;
     cluster.members[0].hang_up();
-    assert_eq!(cluster.members[0].wait_exit(Duration::from_millis(500)).await, None);
+    assert!(stays_pending(Duration::from_millis(500), cluster.members[0].wait_exit()).await);
     assert_answers(&cluster.members[0], "kept").await;
 }

@@ -1,6 +1,6 @@
 //! Tests the commands that a member names when it exits because the cluster has no place for it.
 
-use super::{TIMEOUT, advised, rejoin, start_with_key};
+use super::{advised, rejoin, start_with_key};
 use crate::accidents::{assert_answers, at, replace_directory};
 use oarlock_test_cluster::{Cluster, MemberProcess};
 
@@ -9,7 +9,7 @@ async fn refusal_when_empty(member: &mut MemberProcess, state: &str) -> String {
     replace_directory(member, None);
     member.options.initial_state = state.to_owned();
     member.start();
-    assert_eq!(member.wait_exit(2 * TIMEOUT).await, Some(1), "{}", member.last_words());
+    assert_eq!(member.wait_exit().await, Some(1), "{}", member.last_words());
     member.log_since_start()
 }
 
@@ -25,7 +25,7 @@ async fn an_emptied_founder_or_joiner_is_replaced() {
 async fn remove_n3() -> Cluster {
     let mut cluster = start_with_key(3).await;
     at(&cluster.members[0]).retry(&["member", "remove", "n3"]).await;
-    assert_eq!(cluster.members[2].wait_exit(TIMEOUT).await, Some(3), "{}", cluster.members[2].last_words());
+    assert_eq!(cluster.members[2].wait_exit().await, Some(3), "{}", cluster.members[2].last_words());
     for member in &cluster.members[..2] {
         assert_answers(member, "kept").await;
     }
@@ -64,7 +64,7 @@ async fn a_member_that_lacks_a_file_is_replaced() {
     member.kill();
     std::fs::remove_file(member.options.data_dir.join("member/state/CURRENT")).expect("it exists");
     member.start();
-    assert_eq!(member.wait_exit(TIMEOUT).await, Some(1), "{}", member.last_words());
+    assert_eq!(member.wait_exit().await, Some(1), "{}", member.last_words());
 
     let message = member.log_since_start().replace("NAME", "n3");
     rejoin(&mut cluster, 2, 0, &advised(&message, "replace")).await;

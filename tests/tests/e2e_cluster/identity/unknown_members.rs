@@ -1,12 +1,14 @@
 //! Tests members whose list of members is out of date.
+//!
+//! A member listens to one that it does not know only after two election timeouts without a leader.
 
-use super::{TIMEOUT, start_with_key};
+use super::{start_with_key, write_key};
 use crate::accidents::{assert_answers, at};
-use oarlock_test_cluster::{Certificates, Cluster, MemberProcess, eventually};
+use oarlock_test_cluster::{Certificates, Cluster, DEFAULT_ELECTIONS, MemberProcess, eventually};
 
 async fn wait_for_promotion(cluster: &Cluster) {
     let all_vote = async || cluster.list_members(0).await.iter().all(|member| !member.learner);
-    eventually(TIMEOUT, "the new member votes", all_vote).await;
+    eventually("the new member votes", all_vote).await;
 }
 
 /// Leaves n3, which has missed the addition of n4, and n4 as the only two of three voters that run.
@@ -21,13 +23,13 @@ async fn leave_n3_and_n4(cluster: &mut Cluster) {
 /// Starts three members with TLS between them, and adds n4 while n3 is down. Each has a host of its own. None is at
 /// 127.0.0.1, because every certificate of `oarlock certs make` is valid for that.
 async fn miss_a_new_host(certificates: &Certificates) -> Cluster {
-    let mut cluster = Cluster::prepare(4, &[]);
+    let mut cluster = Cluster::prepare(4, &[DEFAULT_ELECTIONS]);
     let mut listed = Vec::new();
     for (number, member) in (1..).zip(&mut cluster.members) {
         certificates.add(&["--member", &format!("n{number}=127.0.1.{number}")]);
         let url = format!("https://127.0.1.{number}:{}", member.options.peer_port);
         let own = |flag: &String| flag.replace("member-all", &format!("member-n{number}"));
-        member.options.flags = certificates.of_peers().iter().map(own).collect();
+        member.options.flags.extend(certificates.of_peers().iter().map(own));
         member
             .options
             .flags
@@ -38,7 +40,7 @@ async fn miss_a_new_host(certificates: &Certificates) -> Cluster {
         member.options.initial_cluster = listed[..3].join(",");
         member.start();
     }
-    cluster.wait_ready(TIMEOUT).await;
+    cluster.wait_ready().await;
     cluster.members[2].kill();
 
     at(&cluster.members[0])
@@ -47,14 +49,14 @@ async fn miss_a_new_host(certificates: &Certificates) -> Cluster {
     cluster.members[3].options.initial_cluster = listed.join(",");
     cluster.members[3].options.initial_state = "existing".to_owned();
     cluster.members[3].start();
-    cluster.wait_ready(TIMEOUT).await;
+    cluster.wait_ready().await;
     wait_for_promotion(&cluster).await;
     cluster
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_elects_one_whose_addition_it_has_missed() {
-    let mut cluster = start_with_key(3).await;
+    let mut cluster = write_key(Cluster::start(3, &[DEFAULT_ELECTIONS]).await).await;
     cluster.members[2].kill();
     cluster.join("n4").await;
     wait_for_promotion(&cluster).await;
@@ -82,7 +84,7 @@ async fn with_tls_and_no_known_member_the_operator_admits_the_host() {
     assert!(!member.is_ready().await);
 
     member.options.flags.push("--admit-peer=127.0.1.4".to_owned());
-    member.replace(None, TIMEOUT).await;
+    member.replace(None).await;
     assert_answers(member, "missed").await;
 }
 

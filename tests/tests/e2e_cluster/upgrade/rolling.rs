@@ -1,6 +1,6 @@
 //! Tests that rolling restarts, upgrades and rollbacks under load never make a healthy member look damaged.
 
-use super::{PATIENCE, at, no_state_was_replaced, replace, wait_level};
+use super::{STATE_REPLACED, at, replace, stop_and_assert_logs_lack, wait_level};
 use oarlock_test_cluster::{Cluster, previous};
 use oarlock_tests::{LEVEL, Load, PREVIOUS_LEVEL};
 use std::path::PathBuf;
@@ -15,16 +15,6 @@ async fn restart_each(cluster: &mut Cluster, load: &Load, round: usize, program:
         replace(cluster, (round + step) % count, program).await;
         load.wait_for_progress().await;
     }
-    assert_nobody_is_accused(cluster);
-}
-
-fn assert_nobody_is_accused(cluster: &Cluster) {
-    for member in &cluster.members {
-        let log = member.log();
-        let accusation = log.lines().find(|line| ACCUSATIONS.iter().any(|words| line.contains(words)));
-        assert_eq!(accusation, None, "see {}", member.log_path().display());
-    }
-    no_state_was_replaced(cluster);
 }
 
 /// Changes the release back and forth in the first half of the rounds, and lets the level rise before the second half.
@@ -38,21 +28,20 @@ async fn no_member_is_stopped_or_rebuilt_and_no_write_is_lost_or_doubled() {
     let held_rounds: usize = (rounds / 2) | 1;
     // Members write their state often, so each release reads that of the other, and a start replays few entries.
     let mut cluster = Cluster::start_with(&previous, 3, &["--overlay-bytes=1048576"]).await;
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = at(&cluster.members[0]);
-    oarlock.text(&["--timeout", "60s", "upgrade", "hold"]);
+    oarlock.retry(&["upgrade", "hold"]).await;
     let load = Load::begin(&cluster).await;
     for round in 0..held_rounds {
         let program = if round % 2 == 0 { None } else { Some(&previous) };
         restart_each(&mut cluster, &load, round, program).await;
     }
     wait_level(&cluster, PREVIOUS_LEVEL, &[]).await;
-    oarlock.text(&["--timeout", "60s", "upgrade", "resume"]);
+    oarlock.retry(&["upgrade", "resume"]).await;
     wait_level(&cluster, LEVEL, &[]).await;
     for round in held_rounds..rounds {
         restart_each(&mut cluster, &load, round, None).await;
     }
     println!("{rounds} rolling restarts, {} writes acknowledged", load.end().await);
-    cluster.wait_equal_digests(PATIENCE).await;
-    assert_nobody_is_accused(&cluster);
+    cluster.wait_equal_digests().await;
+    stop_and_assert_logs_lack(&mut cluster, &[ACCUSATIONS, STATE_REPLACED].concat()).await;
 }

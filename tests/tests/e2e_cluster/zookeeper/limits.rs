@@ -1,9 +1,9 @@
 //! Tests the limits on connections, watches and replies, with clients that show every lost connection.
 
-use super::{PERSISTENT, TIMEOUT, address, connect, listen_flag};
+use super::{PERSISTENT, address, connect, listen_flag};
 use futures::future::join_all;
 use oarlock_proto::v1::{self, sessions_client::SessionsClient};
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, wait_for_line, wait_for_value};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE, wait_for_line, wait_for_value};
 use oarlock_tests::put;
 use std::io;
 use std::time::Duration;
@@ -43,7 +43,8 @@ impl RawZooKeeperClient {
     }
 
     async fn receive(&mut self) -> io::Result<Vec<u8>> {
-        let length = timeout(TIMEOUT, self.socket.read_u32()).await.expect("the member answers or closes")?;
+        let length =
+            timeout(PATIENCE, self.socket.read_u32()).await.expect("the member answers or closes")?;
         let mut frame = vec![0; length as usize];
         self.socket.read_exact(&mut frame).await?;
         Ok(frame)
@@ -77,19 +78,14 @@ async fn start(connections: &str) -> Cluster {
         command.env("OARLOCK_MEMORY_LIMIT_BYTES", format!("{MEMORY_MIB}MiB"));
         command
     });
-    cluster.wait_ready(TIMEOUT).await;
-    cluster.wait_risen(TIMEOUT).await;
+    cluster.wait_ready().await;
+    cluster.wait_risen().await;
     cluster
 }
 
 async fn wait_for_doctor(cluster: &Cluster, text: &str) {
     let oarlock = Oarlock::new(&cluster.endpoints());
-    wait_for_value(
-        TIMEOUT,
-        async || oarlock.run(&["doctor", "--output", "json"]).out,
-        |out| out.contains(text),
-    )
-    .await;
+    wait_for_value(async || oarlock.run(&["doctor", "--output", "json"]).out, |out| out.contains(text)).await;
 }
 
 /// Begins a session's stream on a new connection.
@@ -120,8 +116,7 @@ async fn an_address_that_leaks_connections_locks_nobody_out() {
 
     // Sessions of the leaking address reconnect.
     let hello = v1::Hello { attach: native.session, secret: native.secret, ..Default::default() };
-    wait_for_value(TIMEOUT, async || greet(member, hello.clone()).await.is_ok(), |is_attached| *is_attached)
-        .await;
+    wait_for_value(async || greet(member, hello.clone()).await.is_ok(), |is_attached| *is_attached).await;
     let moved =
         RawZooKeeperClient::connect(member, 1, Some(&leaked[0].session)).await.expect("it reconnects");
     assert_eq!(moved.session, leaked[0].session);
@@ -132,13 +127,13 @@ async fn an_address_that_leaks_connections_locks_nobody_out() {
 
     // Operators get through, although silent connections take all spare places.
     let _silent = join_all((0..100).map(|_| TcpStream::connect(address(member)))).await;
-    wait_for_value(TIMEOUT, async || member.is_ready().await, |is_ready| *is_ready).await;
+    wait_for_value(async || member.is_ready().await, |is_ready| *is_ready).await;
     assert!(member.http_get("/metrics").await.is_some_and(|page| page.starts_with("HTTP/1.1 200")));
     wait_for_doctor(&cluster, " from 127.0.0.1), and room for 64.").await;
     Oarlock::new(&cluster.endpoints()).retry(&["session", "ls"]).await;
 
     drop(leaked);
-    wait_for_value(TIMEOUT, async || put(member, "/k", b"v", 0).await.is_ok(), |is_done| *is_done).await;
+    wait_for_value(async || put(member, "/k", b"v", 0).await.is_ok(), |is_done| *is_done).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -228,7 +223,7 @@ async fn unread_answers_to_four_letter_words_stay_within_the_memory_limit() {
     drop(unread);
     let read = async |mut socket: TcpStream| {
         let mut text = String::new();
-        timeout(TIMEOUT, socket.read_to_string(&mut text)).await.expect("it answers").expect("it is text");
+        timeout(PATIENCE, socket.read_to_string(&mut text)).await.expect("it answers").expect("it is text");
         assert!(text.contains("/127.0.0.3"), "{text:.200}");
     };
     join_all(readers.into_iter().map(read)).await;

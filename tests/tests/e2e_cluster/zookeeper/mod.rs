@@ -12,7 +12,7 @@ mod undo;
 mod upgrade;
 
 use futures::FutureExt;
-use oarlock_test_cluster::{Cluster, MemberProcess, free_ports};
+use oarlock_test_cluster::{Cluster, MemberProcess, PATIENCE, free_ports};
 use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -22,7 +22,6 @@ use zookeeper_client::{
     Acls, Client, Connector, CreateMode, CreateOptions, Error, SessionInfo, StateWatcher,
 };
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest session timeout that the port grants by default, so that a busy machine ends no session.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(40);
 const PERSISTENT: CreateOptions<'static> = CreateMode::Persistent.with_acls(Acls::anyone_all());
@@ -46,14 +45,14 @@ async fn start(mut cluster: Cluster) -> Cluster {
         member.options.flags.push(listen_flag());
         member.start();
     }
-    cluster.wait_ready(TIMEOUT).await;
-    cluster.wait_risen(TIMEOUT).await;
+    cluster.wait_ready().await;
+    cluster.wait_risen().await;
     cluster
 }
 
 /// Connects, and tries again while the member gives no answer.
 async fn connect_with(connector: Connector, member: &MemberProcess) -> Result<Client, Error> {
-    let deadline = Instant::now() + TIMEOUT * 2;
+    let deadline = Instant::now() + PATIENCE * 2;
     loop {
         match connector.clone().with_fail_eagerly().connect(address(member)).await {
             Err(error) if error != Error::SessionExpired && Instant::now() < deadline => {
@@ -83,7 +82,7 @@ async fn assert_closes_connections(member: &MemberProcess) {
     let request = [44, 0, 0, 0, 30_000, 0, 0, 16, 0, 0, 0, 0].map(i32::to_be_bytes).concat();
     let mut socket = TcpStream::connect(address(member)).await.expect("the member listens");
     socket.write_all(&request).await.expect("the connection is new");
-    let read = timeout(TIMEOUT, socket.read(&mut [0; 64])).await.expect("the connection stays open");
+    let read = timeout(PATIENCE, socket.read(&mut [0; 64])).await.expect("the connection stays open");
     let read = read.map_err(|error| error.kind());
     assert!(matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)), "{} responds: {read:?}", member.name());
 }

@@ -1,7 +1,7 @@
 //! Tests that a setting which widens access waits for its release level, and keeps the members' states equal.
 
-use super::{TIMEOUT, connect, listen_flag};
-use oarlock_test_cluster::{Cluster, Oarlock};
+use super::{connect, listen_flag};
+use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE};
 use zookeeper_client::{Acls, CreateMode, Error, EventType};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -21,7 +21,7 @@ async fn skipping_acls_begins_with_level_5_and_only_at_members_with_the_setting(
     }
 
     Oarlock::new(&cluster.endpoints()).text(&["upgrade", "resume"]);
-    cluster.wait_risen(TIMEOUT).await;
+    cluster.wait_risen().await;
     let (_, watch) = strangers[1].check_and_watch_stat("/closed").await.unwrap();
     for (stranger, expected) in strangers.iter().zip([[false; 3], [true, false, false], [true; 3]]) {
         let permitted = [
@@ -31,7 +31,7 @@ async fn skipping_acls_begins_with_level_5_and_only_at_members_with_the_setting(
         ];
         assert_eq!(permitted, expected);
     }
-    let event = tokio::time::timeout(TIMEOUT, watch.changed()).await.unwrap();
+    let event = tokio::time::timeout(PATIENCE, watch.changed()).await.unwrap();
     assert_eq!(event.event_type, EventType::NodeDataChanged);
-    cluster.wait_equal_digests(TIMEOUT).await;
+    cluster.wait_equal_digests().await;
 }

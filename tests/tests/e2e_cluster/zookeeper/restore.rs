@@ -1,6 +1,6 @@
 //! Tests what a restored snapshot keeps of znodes and of ZooKeeper's sessions.
 
-use super::{EPHEMERAL, PERSISTENT, TIMEOUT, assert_expired, connect, start};
+use super::{EPHEMERAL, PERSISTENT, assert_expired, connect, start};
 use oarlock_test_cluster::{Cluster, Oarlock};
 use zookeeper_client::{Acls, CreateMode, CreateOptions, Error};
 
@@ -54,5 +54,5 @@ async fn a_restore_keeps_znodes_with_their_acls_ends_sessions_and_raises_the_zxi
     assert_eq!(sequence.into_i64(), 2, "two children were created before the snapshot");
     // The margin is for writes that the snapshot lacks, and whose zxids clients have seen.
     assert!(item.czxid > lost.czxid + 100_000_000, "{item:?} after {lost:?}");
-    new.wait_equal_digests(TIMEOUT).await;
+    new.wait_equal_digests().await;
 }

@@ -1,11 +1,11 @@
 //! Tests ZooKeeper's sessions through a switchover and a failover.
 
 use super::{
-    ConnectionObserver, EPHEMERAL, PERSISTENT, TIMEOUT, assert_closes_connections, assert_expired, connect,
+    ConnectionObserver, EPHEMERAL, PERSISTENT, assert_closes_connections, assert_expired, connect,
     connect_with, listen_flag, start,
 };
 use crate::sites::{TIMELINE_ONE, has_begun};
-use oarlock_test_cluster::{Cluster, TwoSites};
+use oarlock_test_cluster::{Cluster, PATIENCE, TwoSites};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use zookeeper_client::{Client, EventType, SessionState};
@@ -21,7 +21,7 @@ async fn start_sites() -> TwoSites {
     let mut sites = TwoSites::with_first_site(cluster, &[&listen_flag()]).await;
     sites.add_to_b();
     sites.wait_until_whole().await;
-    sites.cluster.wait_ready(TIMEOUT).await;
+    sites.cluster.wait_ready().await;
     sites
 }
 
@@ -47,12 +47,12 @@ async fn a_switchover_keeps_connections_sessions_and_watches() {
             let after =
                 client.set_data(path, site.as_bytes(), Some(before.version)).await.expect("it is kept");
             assert_eq!((after.czxid, after.ephemeral_owner), (before.czxid, client.session_id().0));
-            let event = timeout(TIMEOUT, watch.changed()).await.expect("the watch is kept");
+            let event = timeout(PATIENCE, watch.changed()).await.expect("the watch is kept");
             assert_eq!((event.event_type, event.zxid), (EventType::NodeDataChanged, after.mzxid));
             connection.assert_never_lost();
         }
     }
-    sites.cluster.wait_equal_digests(TIMEOUT).await;
+    sites.cluster.wait_equal_digests().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

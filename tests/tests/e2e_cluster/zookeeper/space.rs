@@ -1,8 +1,8 @@
 //! Tests ZooKeeper's clients at a member that has no space or memory for their writes.
 
-use super::{ConnectionObserver, EPHEMERAL, PERSISTENT, TIMEOUT, connect, listen_flag, start};
+use super::{ConnectionObserver, EPHEMERAL, PERSISTENT, connect, listen_flag, start};
 use crate::system::{has_mounts, on_disk};
-use oarlock_test_cluster::{Cluster, Oarlock, wait_for_line};
+use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, wait_for_line};
 use rand::RngCore;
 use std::fs::File;
 use std::process::Stdio;
@@ -35,8 +35,8 @@ async fn a_session_outlasts_a_full_disk() {
         mounted.stdin(Stdio::null()).stdout(log.try_clone().expect("a second descriptor")).stderr(log);
         mounted
     });
-    cluster.wait_ready(TIMEOUT).await;
-    cluster.wait_risen(TIMEOUT).await;
+    cluster.wait_ready().await;
+    cluster.wait_risen().await;
     session_outlasts_lack_of_space(&cluster).await;
 }
 
@@ -106,7 +106,7 @@ async fn session_outlasts_lack_of_space(cluster: &Cluster) {
         client.delete(&format!("/large/{number}"), None).await.expect("deletions need no space");
     }
     Oarlock::new(&cluster.endpoints()).text(&["compact"]);
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + PATIENCE;
     while let Err(error) = client.create("/after", b"", &PERSISTENT).await {
         assert_eq!(error, SYSTEM_ERROR);
         assert!(Instant::now() < deadline, "no space is freed: {}", member.last_words());

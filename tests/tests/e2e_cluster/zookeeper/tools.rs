@@ -1,7 +1,7 @@
 //! Tests `oarlock znode`, and what the commands for keys say about znodes.
 
-use super::{EPHEMERAL, PERSISTENT, TIMEOUT, connect, start};
-use oarlock_test_cluster::{Cluster, Oarlock};
+use super::{EPHEMERAL, PERSISTENT, connect, start};
+use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE};
 use zookeeper_client::{Acl, Acls, AuthId, CreateMode, CreateOptions, EventType, Permission};
 
 const PRIVATE: CreateOptions<'static> = CreateMode::Persistent.with_acls(Acls::creator_all());
@@ -92,7 +92,7 @@ async fn a_restore_fires_watches_and_leaves_ephemerals_alone() {
         "{restored:?}"
     );
     for (watch, expected) in watches {
-        assert_eq!(tokio::time::timeout(TIMEOUT, watch.changed()).await.unwrap().event_type, expected);
+        assert_eq!(tokio::time::timeout(PATIENCE, watch.changed()).await.unwrap().event_type, expected);
     }
     let listed = oarlock.json_lines(&["znode", "ls", "/app", "-R"]);
     let kinds: Vec<&str> = listed.iter().map(|znode| znode["kind"].as_str().unwrap()).collect();

@@ -1,6 +1,6 @@
 //! Changes a subtree at random, restores it from each kind of source, and checks what ZooKeeper's clients then see.
 
-use super::{ConnectionObserver, EPHEMERAL, PERSISTENT, TIMEOUT, connect, start};
+use super::{ConnectionObserver, EPHEMERAL, PERSISTENT, connect, start};
 use oarlock_test_cluster::{Cluster, Oarlock};
 use rand::prelude::*;
 use std::collections::BTreeMap;
@@ -168,5 +168,5 @@ async fn a_restore_brings_back_data_and_acls_and_repeats_no_number() {
     }
     observer.assert_never_lost();
     assert!(client.check_stat("/app-neighbour").await.unwrap().is_some());
-    cluster.wait_equal_digests(TIMEOUT).await;
+    cluster.wait_equal_digests().await;
 }

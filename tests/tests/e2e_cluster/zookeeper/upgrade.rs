@@ -1,6 +1,6 @@
 //! Tests a cluster whose release level does not yet allow ZooKeeper's protocol.
 
-use super::{EPHEMERAL, PERSISTENT, TIMEOUT, assert_closes_connections, connect, listen_flag};
+use super::{EPHEMERAL, PERSISTENT, assert_closes_connections, connect, listen_flag};
 use oarlock_test_cluster::{Cluster, Oarlock};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -20,7 +20,7 @@ async fn the_port_closes_connections_until_the_release_level_has_risen() {
     assert!(oarlock.json_lines(&["session", "ls"]).is_empty());
 
     oarlock.text(&["upgrade", "resume"]);
-    cluster.wait_risen(TIMEOUT).await;
+    cluster.wait_risen().await;
     let mut clients = Vec::new();
     for member in &cluster.members {
         let client = connect(member).await;
@@ -35,5 +35,5 @@ async fn the_port_closes_connections_until_the_release_level_has_risen() {
         assert_eq!(names, ["n1", "n2", "n3"]);
     }
     assert_eq!(oarlock.text(&["get", "/old"]), "kept");
-    cluster.wait_equal_digests(TIMEOUT).await;
+    cluster.wait_equal_digests().await;
 }

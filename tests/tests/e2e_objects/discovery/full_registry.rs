@@ -1,6 +1,6 @@
 //! Tests a registry that does not fit into its share of a member's memory.
 
-use super::{PATIENCE, dig, get, names, put, until_dns, wait_for_response, with_dns};
+use super::{dig, get, names, put, until_dns, wait_for_response, with_dns};
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 use oarlock_test_cluster::{Oarlock, wait_for_value};
@@ -20,7 +20,7 @@ async fn only_the_service_that_leaks_fails_until_it_is_cleaned_up() {
     }
     put(member, "/leak/last", large).await.is(201);
 
-    wait_for_value(PATIENCE, async || get(member, "/leak").await.status, |status| *status == 503).await;
+    wait_for_value(async || get(member, "/leak").await.status, |status| *status == 503).await;
     let (reply, _) = dig(port, "leak.service.oarlock.", RecordType::A).await;
     assert_eq!(reply.metadata.response_code, ResponseCode::ServFail);
     put(member, "/web/b", small).await.is(201);

@@ -1,6 +1,6 @@
 //! Tests the agent's HTTP API for offline use, as programs in other languages call it.
 
-use super::{PATIENCE, SALES, entries, lazy_client};
+use super::{SALES, entries, lazy_client};
 use oarlock_test_cluster::{Cluster, Oarlock, binary, eventually, free_ports};
 use serde_json::{Value, json};
 use std::process::{Child, Command, Stdio};
@@ -31,7 +31,7 @@ impl OfflineAgent {
         let process = command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().expect("it is built");
         let agent = Self { process, port };
         let listens = async || tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_ok();
-        eventually(PATIENCE, "the agent listens", listens).await;
+        eventually("the agent listens", listens).await;
         agent
     }
 
@@ -57,7 +57,7 @@ impl OfflineAgent {
 
     async fn all_covered(&self) {
         let accepted = self.get("").await["accepted"].clone();
-        eventually(PATIENCE, "all is covered", async || self.get("").await["covered"] == accepted).await;
+        eventually("all is covered", async || self.get("").await["covered"] == accepted).await;
     }
 }
 
@@ -104,14 +104,13 @@ async fn programs_in_any_language_work_offline_and_survive_a_kill() {
     let agent = OfflineAgent::start(&cluster, "unlimited").await;
     agent.all_covered().await;
     assert_eq!(entries(&cluster, SALES).await, ["2 \"teas\"\n"]);
-    eventually(PATIENCE, "the conflict is reported", async || agent.get("").await["conflicts"] == 1).await;
+    eventually("the conflict is reported", async || agent.get("").await["conflicts"] == 1).await;
     let conflict = &agent.get("/conflicts").await[0];
     assert_eq!((&conflict["ours"], &conflict["theirs_base64"]), (&json!("ours"), &json!("/wA=")));
     assert_eq!(agent.ask("DELETE", "/conflicts/3", "").await.0, 202);
     assert_eq!(agent.get("/conflicts").await, json!([]));
     lazy_client(&cluster).put("/menu/tea", "2").await.expect("it serves");
-    eventually(PATIENCE, "the cache follows", async || agent.get("/get?key=/menu/tea").await["value"] == "2")
-        .await;
+    eventually("the cache follows", async || agent.get("/get?key=/menu/tea").await["value"] == "2").await;
     let listed = agent.get("/list?prefix=/menu/tea%20%26").await;
     assert!(
         listed[0]["value_base64"] == "/wA=" && listed[0]["age_ms"].is_u64() && listed[1].is_null(),
@@ -151,7 +150,7 @@ async fn only_a_rejected_write_can_be_discarded_and_later_ones_then_go_on() {
     let agent = OfflineAgent::start(&cluster, "unlimited").await;
     agent.write("put", json!({ "key": "/menu/tea", "value": "x".repeat(200_000) })).await;
     agent.write("enqueue", json!({ "queue": SALES, "value": "behind" })).await;
-    eventually(PATIENCE, "the write is named", async || agent.get("").await["rejected"] == 1).await;
+    eventually("the write is named", async || agent.get("").await["rejected"] == 1).await;
     assert_eq!(agent.ask("DELETE", "/rejected/2", "").await.0, 400);
     assert_eq!(agent.ask("DELETE", "/rejected/1", "").await, (200, json!({ "discarded": 1 })));
     assert_eq!(agent.ask("GET", "/get?key=/menu/tea", "").await.0, 404);

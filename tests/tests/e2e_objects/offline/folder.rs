@@ -1,6 +1,6 @@
 //! Tests what happens to an offline store when its folder is damaged, full, shared or restored from a backup.
 
-use super::{PATIENCE, SALES, all_covered, entries, in_time, lazy_client, open};
+use super::{SALES, all_covered, entries, in_time, lazy_client, open};
 use oarlock_client::offline::{Offline, OfflineError};
 use oarlock_test_cluster::{Cluster, eventually};
 use std::fs;
@@ -92,7 +92,7 @@ async fn a_folder_from_a_backup_loses_none_of_its_new_writes() {
     all_covered(&open(&cluster, &folder).await).await;
 
     let offline = open(&cluster, &backup).await;
-    eventually(PATIENCE, "the mismatch is named", async || offline.status().mismatch.is_some()).await;
+    eventually("the mismatch is named", async || offline.status().mismatch.is_some()).await;
     assert_eq!(entries(&cluster, SALES).await, ["original"]);
     assert!(offline.repair().await.expect("the disk works").skipped.is_empty());
     offline.cas("/absent", Some("x".into()), "y").await.expect("accepted");

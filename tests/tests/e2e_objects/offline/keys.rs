@@ -1,9 +1,9 @@
 //! Tests prefetched keys, offline writes of keys, and conflicts.
 
-use super::{PATIENCE, SALES, all_covered, entries, in_time, lazy_client, open};
+use super::{SALES, all_covered, entries, in_time, lazy_client, open};
 use bytes::Bytes;
 use oarlock_client::offline::{LocalValue, Offline, OfflineError, VALUE_BYTES_MAX};
-use oarlock_test_cluster::{Cluster, eventually};
+use oarlock_test_cluster::{Cluster, PATIENCE, eventually};
 use std::time::Instant;
 
 fn menu(offline: &Offline) -> Vec<String> {
@@ -47,10 +47,9 @@ async fn a_program_starts_without_any_member_and_reads_keys_with_their_age() {
     all_covered(&offline).await;
     assert_eq!(client.get("/menu/cake").await.expect("it serves"), None);
     client.put("/menu/tea", "9").await.expect("it serves");
-    eventually(PATIENCE, "the cache follows", async || menu(&offline) == ["/menu/soup=5", "/menu/tea=9"])
-        .await;
+    eventually("the cache follows", async || menu(&offline) == ["/menu/soup=5", "/menu/tea=9"]).await;
     let is_fresh = async || offline.get("/menu/tea").age.is_some_and(|age| age < restarted.elapsed());
-    eventually(PATIENCE, "the age is reset", is_fresh).await;
+    eventually("the age is reset", is_fresh).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -76,8 +75,7 @@ async fn a_conflict_reaches_the_program_with_both_values() {
     assert_eq!((conflict.ours, conflict.theirs), ("ours".into(), Some("theirs".into())));
     all_covered(&offline).await;
     assert_eq!(entries(&cluster, SALES).await, ["behind the conflicts"]);
-    eventually(PATIENCE, "the cache follows", async || menu(&offline) == ["/menu/new=2", "/menu/tea=theirs"])
-        .await;
+    eventually("the cache follows", async || menu(&offline) == ["/menu/new=2", "/menu/tea=theirs"]).await;
     offline.dismiss(refused).await.expect("accepted");
     assert!(offline.conflicts().iter().all(|conflict| conflict.number != refused));
     all_covered(&offline).await;
@@ -104,7 +102,7 @@ async fn a_write_that_the_cluster_rejects_is_named_and_not_overtaken() {
     cluster.members[0].start();
     in_time("the first entry gets through", offline.wait_until_sent(1)).await;
     let is_named = async || offline.status().send_failure.is_some_and(|error| !error.is_passing());
-    eventually(PATIENCE, "the rejection is named", is_named).await;
+    eventually("the rejection is named", is_named).await;
     assert_eq!(entries(&cluster, SALES).await, ["before"]);
 
     cluster.members[0].kill();

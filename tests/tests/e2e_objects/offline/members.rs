@@ -1,20 +1,20 @@
 //! Tests that an offline folder remembers the members of its cluster.
 
-use super::{PATIENCE, SALES, all_covered};
+use super::{SALES, all_covered};
 use oarlock_client::Client;
 use oarlock_client::recipes::Queue;
-use oarlock_test_cluster::{TwoSites, eventually};
+use oarlock_test_cluster::{DEFAULT_ELECTIONS, TwoSites, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_till_that_restarts_in_the_outage_finds_the_second_site() {
-    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let folder = sites.cluster.directory().join("till");
     let at_a = sites.endpoints("a");
     let lazy = |endpoints: &[String]| Client::builder().connect_lazy(endpoints).expect("the URLs are valid");
     let till = lazy(&at_a).offline(&folder).open().await.expect("the folder is free");
     till.enqueue(SALES, "before").await.expect("the disk works");
     all_covered(&till).await;
-    eventually(PATIENCE, "the members are saved", async || folder.join("members").exists()).await;
+    eventually("the members are saved", async || folder.join("members").exists()).await;
     drop(till);
     sites.kill("a");
 

@@ -10,11 +10,9 @@ mod tills;
 use oarlock_client::offline::{Offline, OfflineEntry};
 use oarlock_client::recipes::Queue;
 use oarlock_client::{Client, prefix};
-use oarlock_test_cluster::Cluster;
+use oarlock_test_cluster::{Cluster, PATIENCE};
 use std::path::Path;
-use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(90);
 const SALES: &str = "/queues/sales";
 
 /// Creates a client that needs no running member.

@@ -1,10 +1,10 @@
 //! Tests that an outbox reports exactly the writes that are lost, so that nobody misses one or enters one twice.
 
 use super::folder::{close, sell};
-use super::{PATIENCE, SALES, all_covered, entries, in_time, lazy_client, open};
+use super::{SALES, all_covered, entries, in_time, lazy_client, open};
 use oarlock_client::offline::{Offline, OfflineError};
 use oarlock_client::prefix;
-use oarlock_test_cluster::{Cluster, TwoSites, eventually};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, PATIENCE, TwoSites, eventually};
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
@@ -66,7 +66,7 @@ async fn an_unreadable_write_that_has_arrived_is_not_reported_as_lost() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_reports_an_unreadable_write_and_an_earlier_timeline_needs_consent() {
-    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let folder = sites.cluster.directory().join("till");
     sites.oarlock("a").retry(&["put", "/whole", "yes", "--covered"]).await;
     sites.kill("b");
@@ -90,7 +90,7 @@ async fn a_failover_reports_an_unreadable_write_and_an_earlier_timeline_needs_co
     let cluster = Cluster::start(1, &[]).await;
     let offline = open(&cluster, &folder).await;
     offline.enqueue(SALES, "later").await.expect("accepted");
-    eventually(PATIENCE, "the mismatch is named", async || offline.status().mismatch.is_some()).await;
+    eventually("the mismatch is named", async || offline.status().mismatch.is_some()).await;
     let refused = offline.repair().await;
     assert!(
         matches!(&refused, Err(OfflineError::Invalid(why)) if why.contains("left behind")),

@@ -2,11 +2,11 @@
 //!
 //! `make offline` sets `OFFLINE_TILLS`, `OFFLINE_LOSSES`, `OFFLINE_OUTAGE_SECONDS` and `OFFLINE_MEMBERS` (of a site).
 
-use super::{PATIENCE, SALES, all_covered, entries, in_time, lazy_client, open};
+use super::{SALES, all_covered, entries, in_time, lazy_client, open};
 use oarlock_atomic::inbox::{Inbox, OfflineEntries};
 use oarlock_client::Client;
 use oarlock_client::recipes::Queue;
-use oarlock_test_cluster::{Cluster, TwoSites, eventually};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, PATIENCE, TwoSites, eventually};
 use rusqlite::Connection;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -121,10 +121,8 @@ impl SalesLedger {
             if before >= sales {
                 return;
             }
-            eventually(PATIENCE, &format!("sale {} of {sales} is booked", before + 1), async || {
-                self.count() > before
-            })
-            .await;
+            eventually(&format!("sale {} of {sales} is booked", before + 1), async || self.count() > before)
+                .await;
         }
     }
 }
@@ -183,7 +181,7 @@ async fn bring_back(sites: &mut TwoSites, lost: &str, leading: &str) {
             listed.filter(|site| site["role"] != "removed").filter_map(|site| site["members"].as_u64());
         counts.sum::<u64>() == sites.cluster.members.len() as u64
     };
-    eventually(PATIENCE, "all members return", have_all_returned).await;
+    eventually("all members return", have_all_returned).await;
     sites.wait_until_whole().await;
 }
 
@@ -192,7 +190,7 @@ async fn tills_lose_nothing_when_sites_are_lost() {
     let (tills, losses) = (setting("OFFLINE_TILLS", 5), setting("OFFLINE_LOSSES", 2));
     let members = setting("OFFLINE_MEMBERS", 1) as usize;
     let mut outage = Duration::from_secs(setting("OFFLINE_OUTAGE_SECONDS", 2));
-    let mut sites = TwoSites::start(members, members, &[]).await;
+    let mut sites = TwoSites::start(members, members, &[DEFAULT_ELECTIONS]).await;
     let (ledger, counters) = (SalesLedger::start(&sites.cluster, 2), Arc::<TillCounters>::default());
     let start = |till| {
         let (folder, pause) =
@@ -217,10 +215,8 @@ async fn tills_lose_nothing_when_sites_are_lost() {
         sites.kill(leading);
         let before = counters.sold.load(SeqCst);
         sleep(std::mem::take(&mut outage)).await;
-        eventually(PATIENCE, "the tills sell without a site", async || {
-            counters.sold.load(SeqCst) >= before + tills
-        })
-        .await;
+        eventually("the tills sell without a site", async || counters.sold.load(SeqCst) >= before + tills)
+            .await;
         if has_tail {
             sites.restart(following);
         }
@@ -238,8 +234,7 @@ async fn tills_lose_nothing_when_sites_are_lost() {
     let sold = futures::future::try_join_all(running).await.expect("no till has failed");
     assert_once_in_order("the queue", &entries(&sites.cluster, AUDIT).await, &sold);
     ledger.wait_for(sold.iter().sum()).await;
-    eventually(PATIENCE, "the queue is empty", async || entries(&sites.cluster, SALES).await.is_empty())
-        .await;
+    eventually("the queue is empty", async || entries(&sites.cluster, SALES).await.is_empty()).await;
     assert_once_in_order("the database", &ledger.sales(), &sold);
     println!("{tills} tills, {losses} losses: {} sales, each booked once and in order", ledger.count());
 }
@@ -247,7 +242,7 @@ async fn tills_lose_nothing_when_sites_are_lost() {
 /// The planted bug "an outbox forgets a write before it is covered" fails here.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_stays_on_disk_until_it_is_covered_and_is_booked_once() {
-    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let (ledger, folder) = (SalesLedger::start(&sites.cluster, 1), sites.cluster.directory().join("till"));
     let offline = open(&sites.cluster, &folder).await;
     offline.enqueue(SALES, "covered").await.expect("accepted");

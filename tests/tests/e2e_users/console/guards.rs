@@ -1,8 +1,8 @@
 //! Which requests the console serves: origins, host names, logins, modes, and members without a majority.
 
 use super::visitor::ConsoleVisitor;
-use super::{MAIN_PAGES, PATIENCE, connect, enable_authentication};
-use oarlock_test_cluster::{Certificates, Cluster, MemberProcess, Oarlock};
+use super::{MAIN_PAGES, connect, enable_authentication};
+use oarlock_test_cluster::{Certificates, Cluster, DEFAULT_ELECTIONS, MemberProcess, Oarlock, PATIENCE};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::TcpStream;
 
@@ -152,7 +152,6 @@ async fn with_tls_a_certificate_logs_in_and_the_cookie_is_secure() {
     let certificates = Certificates::make(&["root", "app"]);
     let flags = [certificates.of_all(), vec!["--bcrypt-cost=4".to_owned()]].concat();
     let cluster = Cluster::start(1, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
-    cluster.wait_risen(PATIENCE).await;
     crate::scene::Operator::of(&cluster.members[0]).await;
     let url = cluster.members[0].client_url();
     let page = certificates.curl(Some("app"), &[&format!("{url}/console/keys")]);
@@ -177,7 +176,7 @@ async fn with_tls_a_certificate_logs_in_and_the_cookie_is_secure() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_majority_users_log_in_and_read_but_do_not_act() {
-    let mut cluster = Cluster::start(3, &["--bcrypt-cost=4"]).await;
+    let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS, "--bcrypt-cost=4"]).await;
     put_twice(&cluster).await;
     enable_authentication(&cluster).await;
     ConsoleVisitor::at(&cluster.members[0]).wait_for("", "Log in").await;

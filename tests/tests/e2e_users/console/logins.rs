@@ -1,8 +1,8 @@
 //! Tests how long a login to the console lasts, and where it is valid.
 
+use super::enable_authentication;
 use super::visitor::ConsoleVisitor;
-use super::{PATIENCE, enable_authentication};
-use oarlock_test_cluster::Cluster;
+use oarlock_test_cluster::{Cluster, PATIENCE};
 use std::time::{Duration, Instant};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -13,7 +13,7 @@ async fn a_login_outlasts_tokens_and_restarts_until_log_out() {
     tokio::time::sleep(Duration::from_millis(2100)).await;
     cluster.members[0].kill();
     cluster.members[0].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     let member = &cluster.members[0];
     let mut root = ConsoleVisitor::at(member);
     root.cookie.clone_from(&cookie);

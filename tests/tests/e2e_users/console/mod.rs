@@ -11,11 +11,9 @@ mod visitor;
 mod znodes;
 
 use oarlock_client::{Client, Credentials};
-use oarlock_test_cluster::{Cluster, Oarlock};
+use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE};
 use std::process::Child;
-use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const MAIN_PAGES: [&str; 9] =
     ["", "keys", "znodes", "locks", "sessions", "pools", "services", "work", "access"];
 /// Record of a call with an unknown outcome, and the record that lists it as open.
@@ -49,7 +47,6 @@ async fn connect(cluster: &Cluster, user: &str) -> Client {
 
 /// Turns authentication on. `app` and `reader` have rights below `/app/`; the other users have the role of their name.
 async fn enable_authentication(cluster: &Cluster) {
-    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     for (role, right) in [("app", "readwrite"), ("reader", "read")] {
         oarlock.text(&["auth", "add-role", role]);

@@ -2,7 +2,7 @@
 
 use super::guards::{open, read_until};
 use super::visitor::ConsoleVisitor;
-use super::{ConsoleClient, MAIN_PAGES, PATIENCE, connect, enable_authentication};
+use super::{ConsoleClient, MAIN_PAGES, connect, enable_authentication};
 use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, binary, eventually};
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -156,7 +156,7 @@ async fn a_visit_is_one_line_in_the_audit_log() {
         let own = format!(r#""user":"{user}","proof""#);
         text.lines().filter(|line| line.contains(&own)).map(String::from).collect()
     };
-    eventually(PATIENCE, "the login is in the log", async || !lines_of("auditor").is_empty()).await;
+    eventually("the login is in the log", async || !lines_of("auditor").is_empty()).await;
     let reads = lines_of("reader");
     assert_eq!(reads.len(), 4, "the login, two pages, and the updates: {reads:#?}");
     let refusals = lines_of("backup");

@@ -1,7 +1,7 @@
 //! The console behind a real nginx: with `deploy/nginx/console.conf`, and with the settings that people try first.
 
-use super::{PATIENCE, connect, enable_authentication};
-use oarlock_test_cluster::{Certificates, Cluster, free_ports};
+use super::{connect, enable_authentication};
+use oarlock_test_cluster::{Certificates, Cluster, PATIENCE, free_ports};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -141,7 +141,6 @@ async fn the_example_serves_members_that_demand_certificates() {
     certificates.add(&["--member", "site=console.example"]);
     let flags = [certificates.of_all(), vec!["--bcrypt-cost=4".to_owned()]].concat();
     let cluster = Cluster::start(1, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
-    cluster.wait_risen(PATIENCE).await;
     crate::scene::Operator::of(&cluster.members[0]).await;
 
     let proxy = start_example(EXAMPLE, &cluster, &certificates, "console-proxy").await;

@@ -1,6 +1,5 @@
 //! A minimal browser: keeps the cookie, follows links, and posts forms.
 
-use super::PATIENCE;
 use oarlock_test_cluster::{MemberProcess, wait_for_value};
 
 /// A user's browser at one member.
@@ -64,7 +63,7 @@ impl<'m> ConsoleVisitor<'m> {
 
     /// Loads a page until its text contains these words.
     pub async fn wait_for(&self, address: &str, words: &str) -> ConsoleResponse {
-        wait_for_value(PATIENCE, async || self.get(address).await, |page| page.text().contains(words)).await
+        wait_for_value(async || self.get(address).await, |page| page.text().contains(words)).await
     }
 }
 

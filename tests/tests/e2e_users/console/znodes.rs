@@ -1,7 +1,7 @@
 //! Tests the page of znodes, and ZooKeeper's sessions and quotas on the other pages.
 
+use super::enable_authentication;
 use super::visitor::{ConsoleVisitor, encoded};
-use super::{PATIENCE, enable_authentication};
 use crate::znodes::{self, EPHEMERAL, OPEN, PRIVATE};
 use oarlock_test_cluster::{Oarlock, eventually};
 
@@ -101,7 +101,7 @@ async fn only_root_sees_protected_data_and_nobody_sees_hashes() {
         let own = format!(r#""user":"{user}","proof""#);
         text.lines().filter(|line| line.contains(&own) && line.contains("read_node")).count()
     };
-    eventually(PATIENCE, "root's visit is in the log", async || reads_of("root") != 0).await;
+    eventually("root's visit is in the log", async || reads_of("root") != 0).await;
     // The reader was refused the root, and has read the audited znode.
     assert_eq!(["reader", "app", "root"].map(reads_of), [2, 1, 1]);
 }

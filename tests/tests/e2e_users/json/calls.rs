@@ -2,8 +2,8 @@
 
 use super::connection::JsonConnection;
 use super::{base64, code_and_certainty, open_session};
-use crate::scene::{PATIENCE, application_path, methods};
-use oarlock_test_cluster::Cluster;
+use crate::scene::{application_path, methods};
+use oarlock_test_cluster::{Cluster, PATIENCE};
 use serde_json::json;
 use std::time::Instant;
 

@@ -1,8 +1,7 @@
 //! A client for calls in JSON that keeps its HTTP/1.1 connection. Like most simple clients, it sends a whole request
 //! before it reads.
 
-use crate::scene::PATIENCE;
-use oarlock_test_cluster::MemberProcess;
+use oarlock_test_cluster::{MemberProcess, PATIENCE};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;

@@ -2,14 +2,12 @@
 
 use super::connection::JsonConnection;
 use super::{base64, code_and_certainty, join_new_pool, open_session};
-use crate::scene::{Operator, PATIENCE};
+use crate::scene::Operator;
 use oarlock_test_cluster::{Cluster, Oarlock};
 use serde_json::{Value, json};
 
 async fn start_member() -> Cluster {
-    let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
-    cluster.wait_risen(PATIENCE).await;
-    cluster
+    Cluster::start(1, &["--bcrypt-cost=4"]).await
 }
 
 /// Checks that an `oarlock.v1.Error` denies the permission, and returns whether it asks for a login.

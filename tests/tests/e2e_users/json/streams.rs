@@ -2,14 +2,13 @@
 
 use super::connection::JsonConnection;
 use super::{base64, code_and_certainty, join_new_pool, open_session};
-use crate::scene::PATIENCE;
 use oarlock_test_cluster::{Cluster, MemberProcess, eventually};
 use serde_json::json;
 
 /// Waits until the member's metrics say that `count` calls of a method were cancelled.
 async fn wait_for_cancelled(member: &MemberProcess, method: &str, count: usize) {
     let end = format!("grpc_method=\"{method}\",grpc_code=\"Canceled\"}} {count}\n");
-    eventually(PATIENCE, &format!("{method} ends with its client"), async || {
+    eventually(&format!("{method} ends with its client"), async || {
         member.http_get("/metrics").await.is_some_and(|metrics| metrics.contains(&end))
     })
     .await;

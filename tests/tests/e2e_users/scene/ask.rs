@@ -1,11 +1,11 @@
 //! Makes a single call through one API, and returns the answer.
 
 use super::routes::gateway_paths;
-use super::{Caller, PATIENCE, signed};
+use super::{Caller, signed};
 use bytes::{Buf, BufMut, Bytes};
 use futures::StreamExt;
 use oarlock_proto::v1;
-use oarlock_test_cluster::MemberProcess;
+use oarlock_test_cluster::{MemberProcess, PATIENCE};
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
 use std::collections::BTreeMap;

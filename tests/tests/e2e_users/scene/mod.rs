@@ -10,11 +10,8 @@ use oarlock_client::Tls;
 use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient, lease_client::LeaseClient};
 use oarlock_test_cluster::{Certificates, Cluster, MemberProcess};
-use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
-
-pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Enables authentication: `root` has all permissions, `app` those below `/app/`, and `gone` is deleted after its
 /// login.
@@ -121,7 +118,6 @@ impl Scene {
         }
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
         let cluster = Cluster::start(1, &flags).await;
-        cluster.wait_risen(PATIENCE).await;
         let mut operator = Operator::of(&cluster.members[0]).await;
         let gone = operator.log_in("gone").await;
         let delete = operator.as_root(pb::AuthUserDeleteRequest { name: "gone".into() }).await;

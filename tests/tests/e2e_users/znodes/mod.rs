@@ -8,7 +8,6 @@ use oarlock_test_cluster::{Cluster, MemberProcess, free_ports};
 use std::time::Duration;
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// Options of a znode that everybody may use.
 pub const OPEN: CreateOptions<'static> = CreateMode::Persistent.with_acls(Acls::anyone_all());
 /// Options of a znode that only the logins of its creator may use.
@@ -25,8 +24,8 @@ pub async fn start(count: usize, flags: &[&str]) -> Cluster {
         member.options.flags.extend(["--bcrypt-cost=4".to_owned(), format!("{LISTEN}127.0.0.1:{port}")]);
         member.start();
     }
-    cluster.wait_ready(TIMEOUT).await;
-    cluster.wait_risen(TIMEOUT).await;
+    cluster.wait_ready().await;
+    cluster.wait_risen().await;
     cluster
 }
 

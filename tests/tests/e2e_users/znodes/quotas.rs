@@ -1,7 +1,7 @@
 //! Tests quotas for subtrees of znodes, from the command line to ZooKeeper's clients.
 
-use super::{EPHEMERAL, OPEN, TIMEOUT, connect, start};
-use oarlock_test_cluster::{Cluster, Oarlock, wait_for_line};
+use super::{EPHEMERAL, OPEN, connect, start};
+use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, wait_for_line};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use zookeeper_client::{Error, MultiWriteError};
@@ -10,7 +10,7 @@ const USAGE: i32 = 2;
 
 /// Returns the only quota, once it has counted the existing znodes.
 async fn counted(oarlock: &Oarlock) -> Value {
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + PATIENCE;
     loop {
         let quota = oarlock.json(&["quota", "ls"]);
         if quota["state"] != "counting" {
@@ -53,7 +53,7 @@ async fn a_quota_limits_a_subtree_at_every_member() {
     assert_eq!(client.check_stat("/outside").await, Ok(None));
     let table = oarlock.text(&["quota", "ls"]);
     assert!(["znodes", "/solr", "3 of 3", "full"].iter().all(|word| table.contains(word)), "{table}");
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + PATIENCE;
     let metrics = async || member.http_get("/metrics").await.expect("the member answers");
     while !metrics().await.contains("\noarlock_quotas_full 1\n") {
         assert!(Instant::now() < deadline, "the metrics show no full quota");
@@ -64,7 +64,7 @@ async fn a_quota_limits_a_subtree_at_every_member() {
     client.create("/solr/b", b"", &OPEN).await.expect("the ephemeral znode is gone");
     oarlock.text(&["quota", "remove", "znodes", "/solr"]);
     client.create("/solr/c", b"", &OPEN).await.expect("no quota any more");
-    cluster.wait_equal_digests(TIMEOUT).await;
+    cluster.wait_equal_digests().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

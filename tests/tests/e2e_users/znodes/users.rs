@@ -1,8 +1,8 @@
 //! Tests the users of ZooKeeper's connections, their permissions, and their sessions on the command line.
 
 use super::audit::AuditFile;
-use super::{EPHEMERAL, OPEN, TIMEOUT, connect, connect_to, start};
-use oarlock_test_cluster::{Certificates, Oarlock, free_ports, wait_for_line};
+use super::{EPHEMERAL, OPEN, connect, connect_to, start};
+use oarlock_test_cluster::{Certificates, Oarlock, PATIENCE, free_ports, wait_for_line};
 use serde_json::{Value, json};
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
@@ -103,7 +103,7 @@ async fn an_operator_finds_and_ends_a_session_by_its_id_in_zookeeper() {
     let mut states = client.state_watcher();
     oarlock.text(&["session", "close", &id]);
     let expired = async { while states.changed().await != SessionState::Expired {} };
-    tokio::time::timeout(TIMEOUT, expired).await.expect("the client learns of the end");
+    tokio::time::timeout(PATIENCE, expired).await.expect("the client learns of the end");
     assert_eq!(connect(&cluster.members[0]).await.check_stat("/leader").await, Ok(None));
 }
 
@@ -137,7 +137,7 @@ async fn a_watch_is_silent_without_its_permission_and_works_again_with_it() {
 
     grant("readwrite");
     let changed = writer.set_data("/b", b"", None).await.expect("app may write");
-    let event = tokio::time::timeout(TIMEOUT, kept.changed()).await.expect("an event");
+    let event = tokio::time::timeout(PATIENCE, kept.changed()).await.expect("an event");
     assert_eq!(event.zxid, changed.mzxid);
     assert!(futures::FutureExt::now_or_never(hidden.changed()).is_none());
 }

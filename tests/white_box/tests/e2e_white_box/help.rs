@@ -1,13 +1,11 @@
 //! Checks the help of `oarlock`: every verb must have examples, and every example must work on the recommended
 //! installation.
 
-use oarlock_test_cluster::Oarlock;
+use oarlock_test_cluster::{Oarlock, PATIENCE};
 use oarlock_tests::installation::{Installation, scratch};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// Time within which a command in the background must have its effect on the next example.
-const PATIENCE: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(50);
 /// Exit code that a shell reports for an interrupted command.
 const INTERRUPTED: i32 = 130;
@@ -64,6 +62,7 @@ impl ExampleShell {
         let command = format!("{{ {example}\n}} >>{:?} 2>&1{}", self.output, if goes_on { " &" } else { "" });
         let mut result = self.installation.run(&command);
         if goes_on || is_job {
+            // Not a timeout: some commands print nothing, and one that is interrupted early has an allowed exit code.
             let deadline = Instant::now() + Duration::from_secs(1);
             while self.told().len() == before && Instant::now() < deadline {
                 std::thread::sleep(PAUSE);

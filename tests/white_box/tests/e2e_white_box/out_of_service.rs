@@ -4,7 +4,9 @@ use crate::rebuild::diverge;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use oarlock_proto::methods::RawCodec;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites, eventually, free_ports};
+use oarlock_test_cluster::{
+    Cluster, DEFAULT_ELECTIONS, MemberProcess, Oarlock, PATIENCE, TwoSites, eventually, free_ports,
+};
 use prost_reflect::prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
 use std::collections::BTreeMap;
@@ -17,7 +19,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::transport::Endpoint;
 use tonic::{Code, Request};
 
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// Time in which a member checks at least once whether it still serves.
 const ONE_CHECK: Duration = Duration::from_millis(1_200);
 
@@ -115,7 +116,7 @@ impl OpenWaits {
 
     /// Checks that all calls end, and that the member still answers operators.
     async fn assert_ended(self, member: &MemberProcess) {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + PATIENCE;
         let mut failed = Vec::new();
         for (name, task) in self.0 {
             if !matches!(timeout_at(deadline, task).await, Ok(Ok(()))) {
@@ -124,7 +125,7 @@ impl OpenWaits {
         }
         assert!(failed.is_empty(), "not sent to another member: {failed:?}");
 
-        eventually(TIMEOUT, "the status is answered", async || member.status().await.is_some()).await;
+        eventually("the status is answered", async || member.status().await.is_some()).await;
         post(member, "/v1/sites/status", "{}").await;
     }
 }
@@ -152,7 +153,7 @@ async fn open_grpc(member: &MemberProcess, name: &'static str, request: Option<&
 
     let mut responses = grpc.streaming(requests, path, RawCodec).await.expect(name).into_inner();
     if request.is_some() {
-        timeout(TIMEOUT, responses.message()).await.expect(name).expect(name);
+        timeout(PATIENCE, responses.message()).await.expect(name).expect(name);
     }
     tokio::spawn(async move {
         loop {
@@ -175,10 +176,10 @@ async fn send_http(member: &MemberProcess, start: &str, accept: &str, body: &str
     send(member.options.client_port, request.as_bytes()).await
 }
 
-/// Opens a session of 40 seconds in ZooKeeper's protocol, whose clients resume after the connection is closed.
+/// Opens a session of an hour in ZooKeeper's protocol, whose clients resume after the connection is closed.
 async fn open_zookeeper(port: u16) -> JoinHandle<()> {
     // The length, the version, the last zxid, the timeout, no session, and a password of 16 zeros.
-    let connect = [44, 0, 0, 0, 40_000, 0, 0, 16, 0, 0, 0, 0].map(u32::to_be_bytes).concat();
+    let connect = [44, 0, 0, 0, 3_600_000, 0, 0, 16, 0, 0, 0, 0].map(u32::to_be_bytes).concat();
     let mut socket = send(port, &connect).await;
     socket.read_u32().await.expect("the session is opened");
     expect_end(socket, "")
@@ -202,15 +203,14 @@ async fn post(member: &MemberProcess, path: &str, body: &str) -> String {
 }
 
 async fn two_stopped_members() -> Cluster {
-    let mut cluster = Cluster::start(2, &[]).await;
-    cluster.wait_risen(TIMEOUT).await;
+    let mut cluster = Cluster::start(2, &[DEFAULT_ELECTIONS]).await;
 
     // Later entries bring the commit of the release level to the disks. A dispute needs that level.
     for endpoint in cluster.endpoints() {
         Oarlock::new(&[endpoint]).retry(&["put", "/other", "1"]).await;
     }
     for member in &mut cluster.members {
-        assert!(member.stop(TIMEOUT).await);
+        assert!(member.stop().await);
     }
     cluster
 }
@@ -228,8 +228,10 @@ fn every_stream_is_listed_or_ends_by_itself() {
 #[ignore = "takes long"]
 async fn a_failover_ends_all_waits_at_the_old_site() {
     let zookeeper_port = free_ports(1)[0];
-    let cluster = Cluster::start(1, &[&format!("--zookeeper-listen=127.0.0.1:{zookeeper_port}")]).await;
-    let mut sites = TwoSites::with_first_site(cluster, &[]).await;
+    let listen = format!("--zookeeper-listen=127.0.0.1:{zookeeper_port}");
+    let cluster =
+        Cluster::start(1, &[&listen, "--zookeeper-max-session-timeout=1h", DEFAULT_ELECTIONS]).await;
+    let mut sites = TwoSites::with_first_site(cluster, &[DEFAULT_ELECTIONS]).await;
     sites.add_to_b();
     sites.wait_until_whole().await;
 
@@ -239,12 +241,12 @@ async fn a_failover_ends_all_waits_at_the_old_site() {
     post(
         member,
         "/v1/api/Sessions/Open",
-        r#"{"id":7,"timeout_ms":120000,"secret":"AQEBAQEBAQEBAQEBAQEBAQ=="}"#,
+        r#"{"id":7,"timeout_ms":3600000,"secret":"AQEBAQEBAQEBAQEBAQEBAQ=="}"#,
     )
     .await;
     let mut waits = OpenWaits::open(member, &[WITHOUT_LEADER, WITH_LEADER, WITH_DATA].concat()).await;
     waits.0.insert("ZooKeeper", open_zookeeper(zookeeper_port).await);
-    eventually(TIMEOUT, "four candidates wait behind the holder", async || {
+    eventually("four candidates wait behind the holder", async || {
         post(member, "/v3/kv/range", r#"{"key":"YQ==","range_end":"Yg=="}"#).await.contains(r#""count":"5""#)
     })
     .await;
@@ -258,7 +260,6 @@ async fn a_failover_ends_all_waits_at_the_old_site() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_address_in_use_ends_all_waits_at_a_founder() {
     let founder = Cluster::start(1, &[]).await;
-    founder.wait_risen(TIMEOUT).await;
     let member = &founder.members[0];
     let waits = OpenWaits::open(member, &[WITHOUT_LEADER, WITH_LEADER].concat()).await;
 
@@ -275,7 +276,7 @@ async fn a_claim_ends_all_waits_but_a_missing_leader_does_not() {
     let [member, forced] = &mut cluster.members[..] else { unreachable!("there are two") };
     forced.options.flags.push("--force-new-cluster".to_owned());
     forced.start();
-    eventually(TIMEOUT, "the forced member serves", async || forced.is_ready().await).await;
+    eventually("the forced member serves", async || forced.is_ready().await).await;
     forced.kill();
 
     member.start();

@@ -8,7 +8,7 @@ use oarlock_node::storage::BaseStore;
 use oarlock_node::storage::rocks::{RocksBase, RocksOptions};
 use oarlock_state::digest::DigestSum;
 use oarlock_state::{Machine, MemoryView, Mutation, keys};
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE};
 use oarlock_tests::{put, read};
 use oarlock_types::command::{KvOp, KvPut, KvTxn};
 use oarlock_types::limits::DIGEST_EVERY;
@@ -17,7 +17,6 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const KEY: &str = "/k";
 
 /// Returns the record of a put that only one member has executed.
@@ -63,12 +62,6 @@ pub fn diverge(data_dir: &Path) {
     base.write(&mut records.into_iter()).expect("the state can be written");
 }
 
-async fn cluster_of(members: usize) -> Cluster {
-    let cluster = Cluster::start(members, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
-    cluster
-}
-
 /// Waits until the first member has a new state, without the stray record. It must have kept the old one, and no other
 /// member may have lost its own.
 async fn assert_only_first_is_rebuilt(cluster: &Cluster) {
@@ -86,8 +79,8 @@ async fn assert_rebuilt(cluster: &Cluster, rebuilt: Range<usize>, value: Option<
         }
         assert!(member.is_running(), "the same process goes on");
     }
-    cluster.wait_ready(PATIENCE).await;
-    cluster.wait_equal_digests(PATIENCE).await;
+    cluster.wait_ready().await;
+    cluster.wait_equal_digests().await;
     for (position, member) in cluster.members.iter().enumerate() {
         let record = read(member, KEY).await.expect("it serves");
         assert_eq!(record.map(|record| record.value), value.map(Into::into), "at {}", member.name());
@@ -103,8 +96,8 @@ async fn assert_rebuilt(cluster: &Cluster, rebuilt: Range<usize>, value: Option<
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_state_is_never_served_and_is_replaced_also_in_an_idle_cluster() {
     for members in [3, 5] {
-        let mut cluster = cluster_of(members).await;
-        assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");
+        let mut cluster = Cluster::start(members, &[]).await;
+        assert!(cluster.members[0].stop().await, "it stops when asked to");
         diverge(&cluster.members[0].options.data_dir);
         cluster.members[0].start();
         assert!(
@@ -117,7 +110,7 @@ async fn a_wrong_state_is_never_served_and_is_replaced_also_in_an_idle_cluster()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_leader_and_a_healthy_member_refuse_clients_until_the_third_decides() {
-    let mut cluster = cluster_of(3).await;
+    let mut cluster = Cluster::start(3, &[]).await;
     cluster.lead(0).await;
     cluster.members[2].kill();
     put(&cluster.members[0], "/other", b"1", 0).await.expect("two of three serve");
@@ -145,8 +138,8 @@ async fn a_wrong_leader_and_a_healthy_member_refuse_clients_until_the_third_deci
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_voters_that_differ_the_operator_removes_the_wrong_one() {
-    let mut cluster = cluster_of(2).await;
-    assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");
+    let mut cluster = Cluster::start(2, &[]).await;
+    assert!(cluster.members[0].stop().await, "it stops when asked to");
     diverge(&cluster.members[0].options.data_dir);
     cluster.members[0].start();
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -163,11 +156,11 @@ async fn of_two_voters_that_differ_the_operator_removes_the_wrong_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_state_goes_wrong_while_it_serves_is_outvoted() {
-    let mut cluster = cluster_of(3).await;
-    assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");
+    let mut cluster = Cluster::start(3, &[]).await;
+    assert!(cluster.members[0].stop().await, "it stops when asked to");
     damage(&cluster.members[0].options.data_dir);
     cluster.members[0].start();
-    cluster.wait_ready(PATIENCE).await;
+    cluster.wait_ready().await;
     cluster.lead(0).await;
     // The digest changes when the wrong record is deleted. The leaders of release 0.3 imposed theirs after many entries.
     let client = Client::connect(cluster.endpoints()).await.expect("it serves");
@@ -180,8 +173,8 @@ async fn a_leader_whose_state_goes_wrong_while_it_serves_is_outvoted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_record_that_nobody_writes_is_found_by_the_scrub() {
-    let mut cluster = cluster_of(3).await;
-    assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");
+    let mut cluster = Cluster::start(3, &[]).await;
+    assert!(cluster.members[0].stop().await, "it stops when asked to");
     damage(&cluster.members[0].options.data_dir);
     cluster.members[0].start();
     assert_only_first_is_rebuilt(&cluster).await;
@@ -190,15 +183,13 @@ async fn a_wrong_record_that_nobody_writes_is_found_by_the_scrub() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn at_level_3_the_leaders_digest_decides() {
     let mut cluster = oarlock_tests::start_held_at_level(3, Cluster::prepare(3, &[])).await;
-    assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");
+    assert!(cluster.members[0].stop().await, "it stops when asked to");
     diverge(&cluster.members[0].options.data_dir);
+    // A healthy member must lead before the wrong one is back.
+    cluster.leader().await;
     cluster.members[0].start();
     let client = Client::connect(cluster.endpoints()).await.expect("it serves");
-    for count in 0..=DIGEST_EVERY + 200 {
-        // On a loaded machine, the wrong member can take over from a slow leader.
-        if count % 8 == 0 && cluster.leader().await == 0 {
-            cluster.lead(1).await;
-        }
+    for _ in 0..=DIGEST_EVERY + 200 {
         client.put("/other", "1").await.expect("it serves");
     }
     assert_only_first_is_rebuilt(&cluster).await;

@@ -3,7 +3,7 @@
 
 use super::client::HttpClient;
 use super::program::{ProgramQuestion, Reports, program, start};
-use crate::harness::{CannedServer, PATIENCE, ServerCluster, own_address};
+use crate::harness::{CannedServer, ServerCluster, own_address};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -121,7 +121,7 @@ async fn whoever_takes_over_waits_for_the_payment_that_is_under_way() {
     let at = first.address();
     let client =
         tokio::spawn(async move { HttpClient::new().ask(Method::POST, at, "/buy/anna", "1", "").await });
-    eventually(PATIENCE, "the bank is asked", async || payments.count() == 1).await;
+    eventually("the bank is asked", async || payments.count() == 1).await;
     drop(first);
     client.abort();
     let second = shop(&cluster, Backend::idempotent(url)).await;
@@ -245,7 +245,7 @@ async fn a_shim_that_is_not_there_is_noticed_before_anything_is_paid_twice() {
     let at = first.address();
     let client =
         tokio::spawn(async move { HttpClient::new().ask(Method::POST, at, "/buy/anna", "1", "").await });
-    eventually(PATIENCE, "the bank is asked", async || !bank.executions().is_empty()).await;
+    eventually("the bank is asked", async || !bank.executions().is_empty()).await;
     assert!(reports.have("there is no shim"), "{reports:?}");
     drop(first);
     client.abort();

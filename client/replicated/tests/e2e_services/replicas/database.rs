@@ -1,7 +1,7 @@
 //! Tests of steps in PostgreSQL: each takes effect once, whatever interrupts it.
 
 use super::client::HttpClient;
-use crate::harness::{PATIENCE, ServerCluster, own_address};
+use crate::harness::{ServerCluster, own_address};
 use futures::future::{join_all, pending};
 use oarlock_atomic::Resource;
 use oarlock_atomic::postgres::Postgres;
@@ -217,7 +217,7 @@ async fn a_handler_cannot_repeat_a_commit_whose_response_is_lost() {
 
     let operator = stock.connect().await;
     let is_cut = async || operator.execute(CUT_COMMIT, &[]).await.expect("valid") > 0;
-    let (status, _) = tokio::join!(take(&shop, 1), eventually(PATIENCE, "the commit waits", is_cut));
+    let (status, _) = tokio::join!(take(&shop, 1), eventually("the commit waits", is_cut));
     assert_eq!((status, stock.sum().await), (200, 1));
 }
 
@@ -357,7 +357,7 @@ async fn a_handler_cannot_repeat_a_step_whose_result_it_cannot_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a database or a broker"]
+#[ignore = "needs a quiet machine"]
 async fn a_step_of_a_failing_request_outlasts_its_receipt() {
     let Some(stock) = Stock::start(&[]).await else { return };
     let operator = ServiceOperator::new(&stock.cluster.client, "shop", None);
@@ -366,7 +366,8 @@ async fn a_step_of_a_failing_request_outlasts_its_receipt() {
         let is_listed = async || {
             operator.requests().await.expect("it answers").iter().any(|open| open.reason.contains(reason))
         };
-        eventually(Duration::from_secs(45), reason, is_listed).await;
+        let took = eventually(reason, is_listed).await;
+        assert!(took < Duration::from_secs(45), "{reason} was listed after {took:?}");
     };
     let absent_shim: Mode = |shop| shop.backend("bank", Backend::shim(format!("http://{}", own_address())));
 

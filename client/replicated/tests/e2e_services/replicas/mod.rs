@@ -16,7 +16,7 @@ mod tls;
 mod unchanged;
 mod votes;
 
-use crate::harness::{PATIENCE, ServerCluster, own_address, request, send};
+use crate::harness::{ServerCluster, own_address, request, send};
 use axum::body::Body;
 use bank::Bank;
 use client::HttpClient;
@@ -24,7 +24,7 @@ use http::Method;
 use oarlock_replicated::operator::{RequestState, ServiceOperator};
 use oarlock_replicated::service::Running;
 use oarlock_replicated::{Backend, Ctx, NoAnswer, Request, Result, Service};
-use oarlock_test_cluster::eventually;
+use oarlock_test_cluster::{PATIENCE, eventually};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -98,7 +98,7 @@ async fn replies_of_another_replica_say_where_it_listens() {
     }
     let addresses = [shops[0].address(), shops[1].address()];
     // The second replica gets its share of the keys a moment after it has joined.
-    eventually(PATIENCE, "each owns some keys, and both know whose they are", async || {
+    eventually("each owns some keys, and both know whose they are", async || {
         let mut owners = Vec::new();
         for key in 0..10 {
             let path = format!("/checkout/{key}");
@@ -124,10 +124,10 @@ async fn whoever_drops_a_replica_lets_go_of_its_session() {
         tokio::spawn(
             async move { HttpClient::new().ask(Method::POST, at, "/checkout/a", "1", "\"x\"").await },
         );
-    eventually(PATIENCE, "the bank is asked", async || !bank.executions().is_empty()).await;
+    eventually("the bank is asked", async || !bank.executions().is_empty()).await;
     drop((shop, session));
     // The client still waits for its reply.
-    eventually(PATIENCE, "the session has ended", async || {
+    eventually("the session has ended", async || {
         cluster.client.get("/mine").await.is_ok_and(|found| found.is_none())
     })
     .await;

@@ -3,7 +3,7 @@
 use super::bank::Bank;
 use super::client::HttpClient;
 use super::program::{ProgramQuestion, Reports, program, start};
-use crate::harness::{PATIENCE, ServerCluster, own_address};
+use crate::harness::{ServerCluster, own_address};
 use http::Method;
 use oarlock_replicated::operator::{CallSettlement, OpenRequest, RequestState, ServiceOperator, services};
 use oarlock_replicated::{Backend, Service};
@@ -69,13 +69,13 @@ async fn a_request_waits_until_somebody_says_what_became_of_its_call() {
     let (client, operator) = (HttpClient::new(), ServiceOperator::new(&cluster.client, "shop", None));
     let (first, second) = ("/buy/anna", "/buy/berta");
     for path in [first, second] {
-        eventually(PATIENCE, "its client hears what it waits for", async || {
+        eventually("its client hears what it waits for", async || {
             let asked = client.ask(Method::POST, shop.address(), path, "1", "").await;
             asked.is_some_and(|(status, said)| status == 202 && said.contains("no answer within"))
         })
         .await;
     }
-    eventually(PATIENCE, "both wait", async || {
+    eventually("both wait", async || {
         let open = open(&operator).await;
         open.len() == 2 && open.iter().all(OpenRequest::is_unknown)
     })
@@ -98,10 +98,9 @@ async fn a_request_waits_until_somebody_says_what_became_of_its_call() {
     let settle = async |key, outcome: &CallSettlement| {
         operator.settle(key, "1", outcome.clone()).await.expect("Oarlock answers")
     };
-    eventually(PATIENCE, "the first is settled", async || settle("anna", &paid).await).await;
+    eventually("the first is settled", async || settle("anna", &paid).await).await;
     assert!(!settle("anna", &paid).await, "it is settled");
-    eventually(PATIENCE, "the second is settled", async || settle("berta", &CallSettlement::NotDone).await)
-        .await;
+    eventually("the second is settled", async || settle("berta", &CallSettlement::NotDone).await).await;
     let (status, said) = client.reply(&[shop.address()], first, "1", "").await;
     assert_eq!((status, &*said), (200, r#"{"body":"payment 7","headers":[],"status":200}"#));
     let (status, said) = client.reply(&[shop.address()], second, "1", "").await;
@@ -134,7 +133,7 @@ async fn an_old_program_finishes_what_it_has_begun_beside_the_new_one() {
     });
     let shop = shop.await;
     let operator = ServiceOperator::new(&cluster.client, "shop", None);
-    eventually(PATIENCE, "it has begun, and waits for the post", async || {
+    eventually("it has begun, and waits for the post", async || {
         // The client need not wait.
         let _ = client.ask(Method::POST, shop.address(), "/buy/anna", "1", "").await;
         open(&operator).await.iter().any(|request| request.reason.contains("post"))

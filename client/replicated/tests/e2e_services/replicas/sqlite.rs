@@ -1,7 +1,7 @@
 //! Test of a step in SQLite, from a file without Oarlock's table.
 
 use super::client::HttpClient;
-use crate::harness::{PATIENCE, ServerCluster, own_address, program};
+use crate::harness::{ServerCluster, own_address, program};
 use oarlock_replicated::operator::ServiceOperator;
 use oarlock_replicated::sql::Step;
 use oarlock_replicated::{Ctx, Result, Service};
@@ -48,7 +48,7 @@ async fn a_step_waits_until_an_operator_has_created_the_receipts() {
     let shop = shop.listen(own_address().to_string()).start().await.expect("it can start");
     let operator = ServiceOperator::new(&cluster.client, "shop", None);
     let repair = async {
-        eventually(PATIENCE, "the request is listed with its reason", async || {
+        eventually("the request is listed with its reason", async || {
             let requests = operator.requests().await.expect("Oarlock answers");
             requests.iter().any(|request| request.reason.contains("oarlock_receipts"))
         })

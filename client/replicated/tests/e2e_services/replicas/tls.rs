@@ -1,7 +1,7 @@
 //! Tests of replicated services with TLS, to called services and between replicas.
 
 use super::client::HttpClient;
-use crate::harness::{PATIENCE, ServerCluster, own_address};
+use crate::harness::{ServerCluster, own_address};
 use axum::Router;
 use axum::body::Body;
 use axum::routing::any;
@@ -99,7 +99,7 @@ async fn replicas_pass_requests_on_over_tls() {
     let client = Http::builder(TokioExecutor::new());
     let client = client.build::<_, Body>(Connector::new(&Tls::new().authorities(&own), None));
     let mut passed = 0;
-    eventually(PATIENCE, "requests were passed on", async || {
+    eventually("requests were passed on", async || {
         for number in 0..20 {
             let request = Request::post(format!("https://{}/greet/{number}", addresses[number % 2]));
             let request = request.header("idempotency-key", "1").body(Body::empty()).expect("a request");

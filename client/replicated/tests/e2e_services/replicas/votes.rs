@@ -2,9 +2,10 @@
 
 use super::bank::Bank;
 use super::client::HttpClient;
-use crate::harness::{PATIENCE, ServerCluster, own_address};
+use crate::harness::{ServerCluster, own_address};
 use oarlock_replicated::service::Running;
 use oarlock_replicated::{Backend, Ctx, Failed, Request, Result, Service};
+use oarlock_test_cluster::PATIENCE;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};

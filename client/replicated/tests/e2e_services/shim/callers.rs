@@ -1,9 +1,7 @@
 //! Tests of a shim with replicated services as callers: owners with their epochs, and replicas that vote.
 
 use super::tls::identity;
-use crate::harness::{
-    CallResponse, CannedServer, PATIENCE, ServerCluster, caller, own_address, request, send,
-};
+use crate::harness::{CallResponse, CannedServer, ServerCluster, caller, own_address, request, send};
 use futures::future::join_all;
 use http::{Method, StatusCode};
 use oarlock_client::pool::{Assignment, Policy, Shards, slot_name, slot_of};
@@ -150,10 +148,8 @@ async fn calls_of_which_nobody_knows_are_listed_until_somebody_clears_them() {
     assert!(operator.clear(&listed[0].id).await.expect("it is listed"));
     assert!(!operator.clear(&listed[0].id).await.expect("an id"), "not any more");
     assert_eq!(crate::harness::pay(shim.address(), "order 7", "5").await, told, "the caller hears the same");
-    eventually(PATIENCE, "the list is empty", async || {
-        operator.unknown().await.is_ok_and(|listed| listed.is_empty())
-    })
-    .await;
+    eventually("the list is empty", async || operator.unknown().await.is_ok_and(|listed| listed.is_empty()))
+        .await;
     shim.stop().await;
 }
 

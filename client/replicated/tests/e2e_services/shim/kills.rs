@@ -1,6 +1,6 @@
 //! Tests with a bank in Python behind two shims that are killed again and again.
 
-use crate::harness::{CallResponse, PATIENCE, ServerCluster, own_address, pay, program, request, send};
+use crate::harness::{CallResponse, ServerCluster, own_address, pay, program, request, send};
 use futures::future::join_all;
 use http::Method;
 use oarlock_replicated::shim::Operator;
@@ -147,11 +147,11 @@ async fn what_a_dead_shim_left_is_found_by_another() {
     call.abort();
     let _other = shim.start(&url, second, "/pay=once");
     let operator = Operator::new(&shim.cluster.client, "bank", None);
-    eventually(PATIENCE, "an operator sees it", async || {
+    eventually("an operator sees it", async || {
         operator.unknown().await.is_ok_and(|listed| listed.len() == 1)
     })
     .await;
-    eventually(PATIENCE, "the other shim says so", async || {
+    eventually("the other shim says so", async || {
         let call = request(second, Method::POST, "/pay", &[("idempotency-key", "7")], "7");
         send(call).await.is_ok_and(|told| told.said.as_deref() == Some("unknown"))
     })

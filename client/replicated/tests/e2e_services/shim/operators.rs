@@ -1,6 +1,6 @@
 //! Tests of operators who find out the outcomes of calls, and of settings that they correct.
 
-use crate::harness::{CannedServer, PATIENCE, ServerCluster, own_address, pay, request, send};
+use crate::harness::{CannedServer, ServerCluster, own_address, pay, request, send};
 use http::{Method, StatusCode};
 use oarlock_replicated::shim::{CallOutcome, CallProgress, Event, Operator, SettleError};
 use oarlock_test_cluster::eventually;
@@ -54,7 +54,7 @@ async fn calls_are_listed_while_they_are_under_way_and_while_they_wait() {
     let operator = Operator::new(&cluster.client, "slow", None);
     let to = shim.address();
     let call = tokio::spawn(async move { pay(to, "7", "5").await });
-    eventually(PATIENCE, "it is under way", async || {
+    eventually("it is under way", async || {
         let open = operator.open_calls().await.expect("the cluster serves");
         open.first().is_some_and(|call| call.progress == CallProgress::UnderWay)
     })

@@ -1,9 +1,7 @@
 //! Tests of messages that a shim forwards unchanged, of its own responses, and of its shutdown.
 
 use super::service::{body, reply, serve};
-use crate::harness::{
-    CannedServer, PATIENCE, ServerCluster, caller, own_address, pay, program, request, send,
-};
+use crate::harness::{CannedServer, ServerCluster, caller, own_address, pay, program, request, send};
 use axum::body::Body;
 use futures::stream;
 use http::{Method, Request, StatusCode};
@@ -109,10 +107,8 @@ async fn without_a_majority_a_shim_says_so() {
     let mut member =
         command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("util-linux has setpriv");
     let client = Client::builder().discover(false).connect_lazy([&url]).expect("a URL");
-    eventually(PATIENCE, "the member answers", async || {
-        client.status_of(&url, Duration::from_secs(1)).await.is_ok()
-    })
-    .await;
+    eventually("the member answers", async || client.status_of(&url, Duration::from_secs(1)).await.is_ok())
+        .await;
     let shim = Shim::new(&client, "alone", "http://127.0.0.1:9").expect("a URL");
     let shim = shim.start(own_address()).await.expect("the address is free");
     let told = pay(shim.address(), "1", "5").await;

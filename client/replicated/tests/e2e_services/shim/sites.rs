@@ -1,10 +1,11 @@
 //! Tests that a shim calls its service, and answers its caller, only when its record would survive the loss of a site.
 
 use super::service::{reply, serve};
-use crate::harness::{PATIENCE, ServerCluster, pay};
+use crate::harness::{ServerCluster, pay};
 use http::StatusCode;
 use oarlock_client::site::Coverage;
 use oarlock_client::{Client, all};
+use oarlock_test_cluster::{NEVER, finished};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ async fn a_shim_waits_for_the_second_site_unless_that_is_silent() {
     cluster.add_second_site().await;
     // The observer shares no knowledge with the shim's client. A long wait keeps a busy machine out of the result.
     let observer = Client::builder().discover(false).connect_lazy(&cluster.urls[..1]).expect("a URL");
-    let builder = Client::builder().discover(false).covered_wait(PATIENCE);
+    let builder = Client::builder().discover(false).covered_wait(NEVER);
     cluster.client = builder.connect_lazy(&cluster.urls[..1]).expect("a URL");
     let at_service = Arc::new(Mutex::new(Vec::new()));
     let (seen, client) = (at_service.clone(), observer.clone());
@@ -42,14 +43,11 @@ async fn a_shim_waits_for_the_second_site_unless_that_is_silent() {
         assert_eq!(pay(shim.address(), &call, &call).await.body, "paid");
         at_caller.push(coverage_of(&observer, &call).await);
     }
-    // On a very busy machine the second site can count as silent for a moment.
-    for coverages in [at_caller, std::mem::take(&mut at_service.lock().expect("no test panics here"))] {
-        let covered = coverages.iter().filter(|coverage| **coverage == Coverage::Covered).count();
-        assert!(covered >= 8, "{coverages:?}");
-    }
+    assert_eq!(at_caller, [Coverage::Covered; 10]);
+    assert_eq!(*at_service.lock().expect("no test panics here"), [Coverage::Covered; 10]);
 
     cluster.kill(1);
-    let paid = tokio::time::timeout(PATIENCE / 2, pay(shim.address(), "order-x", "order-x")).await;
-    assert_eq!(paid.expect("the shim does not wait for a silent site").body, "paid");
+    let paid = finished("the site counts as silent", pay(shim.address(), "order-x", "order-x")).await;
+    assert_eq!(paid.body, "paid", "{paid:?}");
     assert_eq!(coverage_of(&observer, "order-x").await, Coverage::SiteSilent);
 }

@@ -1,7 +1,7 @@
 //! Tests of shims that use TLS with their callers and with the service.
 
 use super::service::reply;
-use crate::harness::{CallResponse, PATIENCE, ServerCluster, own_address};
+use crate::harness::{CallResponse, ServerCluster, own_address};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use http::{Request, StatusCode};
@@ -79,7 +79,7 @@ async fn a_refused_certificate_is_a_call_that_was_not_sent() {
         let shim = Shim::new(&cluster.client, "bank", &url).expect("a URL").backend_tls(tls);
         let shim = shim.certificate(ServerCertificate::new(&shim_of.certificate, &shim_of.key));
         let running = shim.start(own_address()).await.expect("the files are good");
-        eventually(PATIENCE, "the shim has a session", async || running.is_ready()).await;
+        eventually("the shim has a session", async || running.is_ready()).await;
         running
     };
     let trusting = || Tls::new().authorities(&bank_of.certificate);

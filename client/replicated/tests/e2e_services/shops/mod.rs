@@ -6,7 +6,7 @@
 
 mod processes;
 
-use crate::harness::{PATIENCE, ServerCluster};
+use crate::harness::ServerCluster;
 use futures::future::join_all;
 use http::Method;
 use oarlock_test_cluster::eventually;
@@ -98,7 +98,7 @@ async fn kill_until(processes: &mut ShopProcesses, end: Instant) -> BTreeMap<&'s
 #[ignore = "needs Prometheus, nginx or Python"]
 async fn no_order_is_paid_twice_whoever_dies() {
     let programs = Programs::find();
-    let cluster = ServerCluster::of(3).await;
+    let cluster = ServerCluster::of_three().await;
     let seconds = std::env::var("SHOPS_SECONDS").ok().map(|text| text.parse().expect("seconds"));
     let end = Instant::now() + seconds.map_or(DISORDER, Duration::from_secs);
     let mut processes = ShopProcesses::start(cluster, programs).await;
@@ -145,7 +145,7 @@ async fn check_the_bank(processes: &ShopProcesses, orders: &[Order]) {
         }
     }
     // A shim that has just started first handles the calls that others have not finished.
-    eventually(PATIENCE, "the list has what nobody knows, and nothing else", async || {
+    eventually("the list has what nobody knows, and nothing else", async || {
         processes.unknown().await == unknown
     })
     .await;

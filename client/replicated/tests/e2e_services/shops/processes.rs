@@ -1,9 +1,9 @@
 //! Processes of the shops. Each can be killed and started again.
 
-use crate::harness::{PATIENCE, ServerCluster, own_address, program, request, send};
+use crate::harness::{ServerCluster, own_address, program, request, send};
 use crate::shim::kills::start_bank;
 use http::Method;
-use oarlock_test_cluster::{binary, eventually, wait_for_value};
+use oarlock_test_cluster::{binary, eventually};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -152,9 +152,8 @@ impl ShopProcesses {
     /// Kills a process with `kill -9`, and starts it again. Returns the name of its kind.
     pub(super) async fn restart(&mut self, victim: Victim) -> &'static str {
         let Victim::Shop(position) = victim else {
-            let leader =
-                wait_for_value(PATIENCE, async || self.cluster.leader().await, Option::is_some).await;
-            self.cluster.restart(leader.expect("a member leads"));
+            let leader = self.cluster.leader().await;
+            self.cluster.restart(leader);
             return "leader";
         };
 
@@ -178,7 +177,7 @@ impl ShopProcesses {
     /// Returns the calls that `oarlock shim unknown` lists.
     pub(super) async fn unknown(&self) -> BTreeSet<String> {
         let mut listed = None;
-        eventually(PATIENCE, "the list can be read", async || {
+        eventually("the list can be read", async || {
             let mut command = Command::new(&self.programs.oarlock);
             command.args(["shim", "unknown", "bank", "-o", "json"]);
             let ran = command.env("OARLOCK_ENDPOINTS", self.cluster.urls.join(",")).output().await;

@@ -28,30 +28,30 @@ pub fn repair_keys(operator: &mut HeldLevelOperator) {
 }
 
 pub async fn end_holds(operator: &mut HeldLevelOperator) {
-    let _owner = operator.start("session open --ttl 60s");
+    let _owner = operator.start("session open --ttl 1h");
     let sessions = operator.wait_for("session ls", has_rows).await;
     operator.run(&format!("session get {}", last_id(&sessions)));
     operator.run(&format!("session close {}", last_id(&sessions)));
 
-    let _holder = operator.start("lock report");
+    let _holder = operator.start("lock report --ttl 1h");
     let claims = operator.wait_for("lock why report", |claims| claims.contains("holds")).await;
     let claim = claims.split_whitespace().find(|word| word.contains('/')).expect("the holder has a claim");
     operator.run_all(&["lock ls", "lock ask report"]);
     operator.run(&format!("lock revoke report {claim}"));
 
-    let _leader = operator.start("elect run billing first");
+    let _leader = operator.start("elect run billing first --ttl 1h");
     operator.retry("elect leader billing").await;
     operator.run("elect ls billing");
 }
 
 pub async fn move_shards(operator: &mut HeldLevelOperator) {
     operator.run_all(&["pool create carts", "pool add carts one two", "pool policy carts --moves-max 4"]);
-    let _first = operator.start("pool join carts --instance first");
+    let _first = operator.start("pool join carts --instance first --ttl 1h");
     operator.wait_for("pool routes carts", |routes| routes.matches("first").count() >= 2).await;
 
     // The pause keeps both shards at the first instance until the operator moves one.
     operator.run("pool pause carts 10m");
-    let _second = operator.start("pool join carts --instance second");
+    let _second = operator.start("pool join carts --instance second --ttl 1h");
     operator.wait_for("pool status carts", |status| status.contains("second")).await;
     operator.run_all(&[
         "pool ls",

@@ -1,7 +1,6 @@
 //! Commands that change the members and the sites.
 
 use super::HeldLevelOperator;
-use crate::upgrade::PATIENCE;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, cluster_client::ClusterClient};
 use oarlock_test_cluster::{MemberOptions, MemberProcess, free_ports};
 use serde_json::Value;
@@ -125,7 +124,7 @@ async fn lead_and_fail(operator: &mut HeldLevelOperator, remote: &mut MemberProc
     remote.kill();
 
     operator.wait_for_json("site status", |status| status["has_leader"] == false).await;
-    operator.retry("site failover a --pause 1m").await;
-    operator.cluster.wait_ready(PATIENCE).await;
+    operator.retry("site failover a --pause 10m").await;
+    operator.cluster.wait_ready().await;
     operator.run("site resume");
 }

@@ -1,8 +1,8 @@
 //! A cluster with TLS and users, and a command line that records which commands were run.
 
-use crate::upgrade::{PATIENCE, replace};
+use crate::upgrade::replace;
 use oarlock_test_cluster::{
-    Certificates, Cluster, CommandOutput, Oarlock, ServerProcess, free_ports, wait_for_value,
+    Certificates, Cluster, CommandOutput, Oarlock, PATIENCE, ServerProcess, free_ports, wait_for_value,
 };
 use serde_json::Value;
 use std::path::Path;
@@ -25,7 +25,6 @@ impl HeldLevelOperator {
         let flags = certificates.of_all();
         let flags = Vec::from_iter(flags.iter().map(String::as_str).chain(["--bcrypt-cost=4"]));
         let cluster = Cluster::start_with(previous, 3, &flags).await;
-        cluster.wait_risen(PATIENCE).await;
 
         let zookeeper_address = format!("127.0.0.1:{}", free_ports(1)[0]);
         let listen = format!("--zookeeper-secure-listen={zookeeper_address}");
@@ -53,7 +52,8 @@ impl HeldLevelOperator {
 
     fn command(&mut self, line: &str) -> Command {
         self.history.push(line.to_owned());
-        let arguments = Vec::from_iter(["--timeout=60s"].into_iter().chain(line.split(' ')));
+        let timeout = format!("--timeout={}s", PATIENCE.as_secs());
+        let arguments = Vec::from_iter([timeout.as_str()].into_iter().chain(line.split(' ')));
         let mut command = Oarlock::new(&self.cluster.endpoints()).command(&arguments);
         command
             .current_dir(self.cluster.directory())
@@ -115,7 +115,7 @@ impl HeldLevelOperator {
     pub async fn wait_for(&mut self, line: &str, is_expected: impl Fn(&str) -> bool) -> String {
         let has_succeeded = |output: &CommandOutput| output.code == 0 && is_expected(&output.out);
         let attempt = async || (line, self.output(line));
-        let (_, output) = wait_for_value(PATIENCE, attempt, |(_, output)| has_succeeded(output)).await;
+        let (_, output) = wait_for_value(attempt, |(_, output)| has_succeeded(output)).await;
         output.out
     }
 }

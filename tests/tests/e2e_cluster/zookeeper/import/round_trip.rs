@@ -1,6 +1,6 @@
 //! Tests `oarlock zookeeper export` by importing its result. `tests/conformance/zookeeper/move.py` gives it to ZooKeeper.
 
-use super::super::{EPHEMERAL, PERSISTENT, TIMEOUT, connect};
+use super::super::{EPHEMERAL, PERSISTENT, connect};
 use super::{CONDITION, EnsembleCopy, USAGE, edit_znode};
 use oarlock_test_cluster::{Cluster, Oarlock, wait_for_value};
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ async fn an_export_has_every_lasting_znode_and_names_what_it_leaves_out() {
     oarlock.text(&["zookeeper", "freeze"]);
     // If one attempt gets its refusal too late, the command can only say that the outcome is unknown.
     let put = async || oarlock.run(&["put", "key", "later", "--timeout=2s"]);
-    let refused = wait_for_value(TIMEOUT, put, |ran| ran.code != UNKNOWN).await;
+    let refused = wait_for_value(put, |ran| ran.code != UNKNOWN).await;
     assert!(refused.err.contains("frozen for a move"), "{refused:?}");
     assert_eq!(oarlock.text(&["get", "key"]), "value");
     let report = export(&copy, &cluster);

@@ -1,6 +1,6 @@
 //! Checks that a voter whose scrub has found a wrong record does not overrule a healthy member.
 
-use super::{KEY, PATIENCE, damage};
+use super::{KEY, damage};
 use oarlock_test_cluster::{TwoSites, eventually};
 use oarlock_tests::read;
 use std::time::Duration;
@@ -12,10 +12,10 @@ const TWO_COMPARISONS: Duration = Duration::from_secs(11);
 async fn the_following_site_keeps_its_state_when_the_only_voter_finds_its_own_damaged() {
     let mut sites = TwoSites::start(1, 1, &[]).await;
     let voter = &mut sites.members("a")[0];
-    assert!(voter.stop(PATIENCE).await, "it stops when asked to");
+    assert!(voter.stop().await, "it stops when asked to");
     damage(&voter.options.data_dir);
     voter.start();
-    eventually(PATIENCE, "the scrub finds the damage", async || {
+    eventually("the scrub finds the damage", async || {
         sites.oarlock("a").run(&["doctor"]).out.contains("damaged-data")
     })
     .await;

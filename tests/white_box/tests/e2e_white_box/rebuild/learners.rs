@@ -1,13 +1,13 @@
 //! Checks wrong states in clusters with members that do not vote: a learner, or a second site.
 
-use super::{KEY, PATIENCE, assert_rebuilt, cluster_of, diverge};
-use oarlock_test_cluster::{MemberProcess, TwoSites};
+use super::{KEY, assert_rebuilt, diverge};
+use oarlock_test_cluster::{Cluster, MemberProcess, PATIENCE, TwoSites};
 use oarlock_tests::read;
 
 /// Stops all these members, gives them the same wrong state, and starts them again.
 async fn restart_diverged(members: &mut [MemberProcess]) {
     for member in members.iter_mut() {
-        assert!(member.stop(PATIENCE).await, "it stops when asked to");
+        assert!(member.stop().await, "it stops when asked to");
         diverge(&member.options.data_dir);
     }
     members.iter_mut().for_each(MemberProcess::start);
@@ -28,7 +28,7 @@ async fn assert_first_answer_is_right(member: &MemberProcess) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_never_serves_a_wrong_state_and_replaces_it() {
-    let mut cluster = cluster_of(3).await;
+    let mut cluster = Cluster::start(3, &[]).await;
     let learner = cluster.join_learner("n4").await;
     restart_diverged(&mut cluster.members[learner..]).await;
     assert_first_answer_is_right(&cluster.members[learner]).await;
