@@ -3,7 +3,7 @@
 # history. `make previous` runs this script. With each new release, set `commit` to the commit of the release before it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-commit=fa60c49
+commit=d4e6bfb
 
 if [ -n "${OARLOCK_PREVIOUS:-}" ]; then
   echo "$OARLOCK_PREVIOUS"

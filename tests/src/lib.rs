@@ -26,6 +26,6 @@ pub use writer::{Writer, detail, put, read};
 /// and the next two with the server's code.
 pub const DIGEST_EVERY: u64 = 1024;
 /// Release level of a cluster in which all members have this release.
-pub const LEVEL: u64 = 5;
+pub const LEVEL: u64 = 6;
 /// Release level of a cluster in which a member has the previous release.
-pub const PREVIOUS_LEVEL: u64 = 4;
+pub const PREVIOUS_LEVEL: u64 = 5;

@@ -36,9 +36,9 @@ pub struct ReleaseLevel(pub u32);
 
 impl ReleaseLevel {
     /// Highest level that this program knows.
-    pub const KNOWN: Self = Self(5);
+    pub const KNOWN: Self = Self(6);
     /// Highest level that the previous release knows. Members refuse connections from older releases.
-    pub const PREVIOUS: Self = Self(4);
+    pub const PREVIOUS: Self = Self(5);
     /// Level of every new cluster.
     pub const FIRST: Self = Self(0);
 

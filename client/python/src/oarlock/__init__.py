@@ -38,7 +38,7 @@ from ._registry import Health, Instance
 from ._txn import Add, Compare, CreateRevision, Delete, Get, ModRevision, Operation, Put, TxnResult, Value, Version
 from ._types import CasResult, Event, Guard, Leader, Owner, Record, Records
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 __all__ = [
     "Add",
