@@ -56,9 +56,37 @@ const STATE_LAYERS: [(&str, &[&str]); 10] = [
     ),
 ];
 
-/// Folders whose code the simulator runs.
-const SIMULATED: [&str; 3] =
-    ["server/node/src/driver/", "server/node/src/applier/", "server/node/src/consensus/"];
+/// Crates of the deterministic core. All their code is checked, also a new module, unless it is in [`SHELL`].
+const CORE_CRATES: [&str; 3] = ["server/types/src/", "server/state/src/", "server/node/src/"];
+
+/// The parts of `server/node/src` that may use clocks, randomness, threads, disks and sockets.
+const SHELL: &[&str] = &[
+    "archive/",
+    "audit/",
+    "handle/",
+    "lifecycle/",
+    "log_feed.rs",
+    "peer/",
+    "restore/",
+    "runtime/",
+    "storage/checked_file.rs",
+    "storage/data_dir.rs",
+    "storage/dir_changes.rs",
+    "storage/memory.rs",
+    "storage/real_disk.rs",
+    "storage/rocks/",
+    "storage/snapshot/",
+    "storage/table_damage.rs",
+    // A flush waits in real time while the disk is full.
+    "storage/state/mod.rs",
+    // These maps have a random hash function, but the order in which their entries were inserted.
+    "storage/state/cache.rs",
+    "storage/state/overlay.rs",
+    "watch/lookup_map.rs",
+];
+
+/// Import of a function that only computes, from a module with sockets.
+const PURE_IMPORT: &str = "use oarlock_base::net::remote::network";
 
 /// Sources of nondeterminism, and the words that reveal them. The standard hash tables have a random order.
 const NONDETERMINISTIC: [(&str, &[&str]); 5] = [
@@ -89,7 +117,8 @@ fn forbidden_words() -> Vec<(String, Vec<String>)> {
 
 /// After a folder is renamed, its rules must not pass for lack of files.
 pub fn checked_folders_exist(tree: &Tree) -> Vec<String> {
-    let folders = forbidden_words().into_iter().map(|(folder, _)| folder).chain(SIMULATED.map(str::to_owned));
+    let shell = SHELL.iter().map(|part| format!("server/node/src/{part}"));
+    let folders = forbidden_words().into_iter().map(|(folder, _)| folder).chain(shell);
     let empty = folders.filter(|folder| tree.production(folder).next().is_none());
     empty.map(|folder| format!("there is no code in {folder}")).collect()
 }
@@ -109,9 +138,12 @@ pub fn layers_know_only_what_lies_below(tree: &Tree) -> Vec<String> {
 /// A seed repeats a run of the simulator only if this code gets time, chance and all I/O from its caller.
 pub fn simulated_code_is_deterministic(tree: &Tree) -> Vec<String> {
     let mut found = Vec::new();
-    for source in SIMULATED.iter().flat_map(|folder| tree.production(folder)) {
+    let is_shell = |path: &str| SHELL.iter().any(|part| path.starts_with(&format!("server/node/src/{part}")));
+    let sources = CORE_CRATES.iter().flat_map(|folder| tree.production(folder));
+    for source in sources.filter(|source| !is_shell(source.path)) {
         for (kind, words) in NONDETERMINISTIC {
-            let lines = source.search(|line| words.iter().any(|word| holds(line, word)));
+            let lines =
+                source.search(|line| line != PURE_IMPORT && words.iter().any(|word| holds(line, word)));
             found.extend(lines.iter().map(|line| format!("{line} (uses {kind})")));
         }
     }

@@ -97,6 +97,8 @@ rules! {
     }
     layers::simulated_code_is_deterministic {
         [(DRIVER, "let now = Instant::now();")] => "clocks",
+        [("server/node/src/watch/hub.rs", "let now = Instant::now();")] => "clocks",
+        [("server/node/src/new_module.rs", "let now = SystemTime::now();")] => "clocks",
         [(APPLIER, "use oarlock_base::wall_clock;")] => "clocks",
         [(CONSENSUS, "rand::random()")] => "randomness",
         [(APPLIER, "use std::collections::{BTreeSet, HashMap};")] => "randomness",

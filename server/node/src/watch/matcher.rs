@@ -1,6 +1,7 @@
 //! Search for the watches that an event concerns.
 
 use super::intervals::{IntervalTree, SpanEnd};
+use super::lookup_map::LookupMap;
 use super::participants::FilteredWatches;
 use super::{StateReader, WatchId};
 use crate::request::WatchSpec;
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use oarlock_types::Event;
 use oarlock_types::command::KeyRange;
 use oarlock_types::event::Keyspace;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 /// Synced watches, indexed by what they watch. Those of single keys are in a map, those of spans in an
 /// [`IntervalTree`], those of selected events of a lock or pool in [`FilteredWatches`]. Watches of the same key or span
@@ -22,8 +23,8 @@ pub struct Matcher {
 
 #[derive(Debug, Default)]
 struct KeyspaceWatches {
-    /// Watches by key. Only used for lookups, so the random order of the map does not matter.
-    keys: HashMap<Bytes, BTreeSet<WatchId>>,
+    /// Watches by key.
+    keys: LookupMap<BTreeSet<WatchId>>,
     spans: IntervalTree,
 }
 
@@ -36,7 +37,7 @@ impl Matcher {
         let side = &mut self.by_keyspace[spec.keyspace as usize];
         match &spec.range {
             KeyRange::Key(key) => {
-                side.keys.entry(key.clone()).or_default().insert(watch);
+                side.keys.get_or_insert_with(key.clone(), BTreeSet::new).insert(watch);
             }
             KeyRange::Span { start, end } => side.spans.insert(start.clone(), end_of(end), watch),
         }

@@ -69,6 +69,7 @@ pub mod frame;
 pub mod hub;
 pub mod intervals;
 pub mod large_revisions;
+mod lookup_map;
 pub mod matcher;
 mod participants;
 mod planted_bugs;

@@ -4,6 +4,7 @@
 mod lock;
 mod pool;
 
+use super::lookup_map::LookupMap;
 use super::{StateReader, WatchId};
 use crate::request::{EventFilter, WatchSpec};
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use lock::LockWatches;
 use oarlock_types::command::KeyRange;
 use oarlock_types::{Event, SessionId};
 use pool::PoolWatches;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Watches with a filter for the events of a lock, election or pool.
 #[derive(Debug, Default)]
@@ -72,8 +73,8 @@ pub(super) fn is_wanted(event: &Event, concern: &EventFilter) -> bool {
 /// Watches of selected events, by the name of the lock, election or pool. `K` identifies a participant.
 #[derive(Debug)]
 pub(super) struct ParticipantWatches<K> {
-    /// Watches by name. Only used for lookups, so the random order of the map does not matter.
-    named: HashMap<Bytes, WatchesOfName<K>>,
+    /// Watches by name.
+    named: LookupMap<WatchesOfName<K>>,
 }
 
 /// Watches of one lock, election or pool.
@@ -87,7 +88,7 @@ pub(super) struct WatchesOfName<K> {
 
 impl<K> Default for ParticipantWatches<K> {
     fn default() -> Self {
-        Self { named: HashMap::new() }
+        Self { named: LookupMap::default() }
     }
 }
 
@@ -100,7 +101,7 @@ impl<K: Ord> ParticipantWatches<K> {
     /// Adds a watch of the events of a participant, or of those for observers if `one` is `None`.
     pub(super) fn insert(&mut self, name: &Bytes, one: Option<K>, watch: WatchId) {
         let nobody = || WatchesOfName { participants: BTreeMap::new(), observers: BTreeSet::new() };
-        let watched = self.named.entry(name.clone()).or_insert_with(nobody);
+        let watched = self.named.get_or_insert_with(name.clone(), nobody);
         let group = match one {
             Some(one) => watched.participants.entry(one).or_default(),
             None => &mut watched.observers,
