@@ -82,29 +82,42 @@ stop: ## stop the members that `make cluster` started
 
 # Cargo's descriptions of the test programs go into files, from which `run-tests` reads them.
 DESCRIBE := --message-format=json-render-diagnostics
-dev-tests: setup
+quick-tests: setup
+	$(DEV_BUILD) $(SERVED) --bin sim --bin run-tests --tests $(DESCRIBE) >$(TARGET)/quick-tests.json
+
+# Cargo builds a test program with `test = false` in its manifest only if an option selects it.
+dev-tests: quick-tests
 	$(DEV_BUILD) --bins --examples --tests $(DESCRIBE) >$(TARGET)/dev-tests.json
+	cargo test --no-run $(DEV_FLAGS) --workspace --lib --test '*' --bin pipeline --bin baseline-server $(DESCRIBE) >>$(TARGET)/dev-tests.json
 
 # Tests of speed and faults need an optimized server. The simulator and the counts of instructions need to be optimized, too.
 optimized-tests: setup
 	$(BUILD) --bin oarlockd --bin oarlock-micro --test sim --test scenarios --test instructions --test growth \
 	  $(DESCRIBE) >$(TARGET)/optimized-tests.json
 
-# Tests wait for servers most of the time, so there are more threads than cores.
-test test-rest test-optimized: export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
-test: export TEST_PROGRAMS := $(DEV_BIN)
-test: dev-tests ## the quick tests: every part of the coordination service, on real members
+# Some unit tests wait for servers, so there are more threads than cores.
+test test-more test-rest test-long test-optimized: export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
+test test-more: export TEST_PROGRAMS := $(DEV_BIN)
+test: quick-tests ## the quick tests: unit tests, the simulator, and the coordination service on real members
 	@./deploy/setup.sh --quick-tests
-	seed=$$(date +%s); $(DEV_BIN)/run-tests quick $(TARGET)/dev-tests.json \
-	  --also-left-out "examples in doc comments, etcd's clients, and the tests of the benchmarks' reports" \
+	seed=$$(date +%s); $(DEV_BIN)/run-tests quick $(TARGET)/quick-tests.json \
+	  --also-left-out "the tests of tools, of transactions and replicated services, of the manual, and of other clients" \
 	  --also "$(DEV_BIN)/sim --seeds $$seed..$$((seed + 3)) --jobs 1"
 
 test-all: test ## the quick tests and all others that belong in CI: databases, faults, the manual, etcd's clients
+	$(MAKE) test-more
 	$(MAKE) test-rest
+	$(MAKE) test-quiet
+
+# The quick tests of the programs that `make test` does not build.
+test-more: dev-tests
+	$(DEV_BIN)/run-tests quick $(TARGET)/dev-tests.json --without $(TARGET)/quick-tests.json \
+	  --also "cargo test $(DEV_FLAGS) --workspace --doc" \
+	  --also "python3 -m unittest discover -s bench"
 
 # Tests and programs look for each other in one folder. This one has hard links to the unoptimized programs, and to the
 # optimized server.
-test-programs test-rest test-optimized bounds places: export TEST_PROGRAMS := $(TARGET)/tested
+test-programs test-rest test-quiet test-long test-optimized bounds places: export TEST_PROGRAMS := $(TARGET)/tested
 test-programs: dev-tests optimized-tests
 	@rm -rf $(TEST_PROGRAMS) && mkdir -p $(TEST_PROGRAMS) && cp -al $(DEV_BIN)/examples $(TEST_PROGRAMS)/
 	@find $(DEV_BIN) -maxdepth 1 -type f -executable -exec ln -t $(TEST_PROGRAMS) {} + && ln -f $(BIN)/oarlockd $(TEST_PROGRAMS)/
@@ -117,19 +130,25 @@ GO_CLIENT_TESTS := ./client/go/internal/test.sh
 PYTHON_CLIENT_TESTS := python3 -B -m unittest discover -s client/python/tests -t client/python
 ZOOKEEPER_SUITES := ./tests/conformance/zookeeper/run_suites.py
 BOUNDS = ./tests/bounds/run.sh --server $(TEST_PROGRAMS)/oarlockd
+RUN_IGNORED = OARLOCK_PREVIOUS=$$(./deploy/previous.sh) $(DEV_BIN)/run-tests $(1) $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json
 test-rest: setup-tests test-programs previous
 	-./tests/conformance/run.sh --prepare --quick $(TEST_PROGRAMS)
 	-./tests/conformance/peers.sh etcd-3.6 >/dev/null
 	-$(ZOOKEEPER_SUITES) --prepare --quick $(TEST_PROGRAMS)
-	OARLOCK_PREVIOUS=$$(./deploy/previous.sh) $(DEV_BIN)/run-tests rest $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json \
-	  --also "cargo test $(DEV_FLAGS) --workspace --doc" \
+	$(call RUN_IGNORED,rest) \
 	  --also "./tests/conformance/run.sh --quick $(TEST_PROGRAMS)" \
 	  --also "$(ZOOKEEPER_SUITES) --quick $(TEST_PROGRAMS)" \
 	  --also "./tests/clients/run.py $(TEST_PROGRAMS)" \
 	  --also "$(BOUNDS) --sample ci --seed 3 --untimed" \
 	  --also "$(GO_CLIENT_TESTS)" \
-	  --also "$(PYTHON_CLIENT_TESTS)" \
-	  --also "python3 -m unittest discover -s bench"
+	  --also "$(PYTHON_CLIENT_TESTS)"
+
+# The tests with limits of time. Nothing else may run meanwhile.
+test-quiet: setup-tests test-programs previous
+	$(call RUN_IGNORED,quiet)
+
+test-long: setup-tests test-programs previous #t the tests for which CI has no time; or some: make test-long ONLY=archive::
+	$(call RUN_IGNORED,long) --only "$(ONLY)"
 
 bounds: setup-tests test-programs previous #t careless clients against members with little memory; or some: make bounds ONLY=etcd/KV
 	@./deploy/setup.sh --clients
@@ -138,8 +157,7 @@ ifdef ONLY
 else
 	failed=0; for part in "--combinations 30" "--scenario "{gibibyte,single-deletes,large-list}; do $(BOUNDS) $$part || failed=1; done; \
 	./tests/clients/old_tokens.py $(TEST_PROGRAMS) || failed=1; \
-	OARLOCK_PREVIOUS=$$(./deploy/previous.sh) $(DEV_BIN)/run-tests bounds $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json && \
-	  exit $$failed
+	$(call RUN_IGNORED,bounds) && exit $$failed
 endif
 
 # These suites run without `run-tests`, which would choose the seed for their members' `--runtime`.
@@ -168,8 +186,8 @@ places: setup-tests test-programs previous #t the client scenarios in all five p
 quick: export TEST_CARGO_FLAGS := $(DEV_FLAGS)
 quick: setup ## some tests, soon after a change: make quick TEST=e2e_etcd ONLY=kv::, or make quick CRATE=oarlock-doors
 ifdef TEST
-	$(DEV_BUILD) $(SERVED) --bin run-tests --test $(TEST) $(DESCRIBE) >$(TARGET)/quick-tests.json
-	$(DEV_BIN)/run-tests both $(TARGET)/quick-tests.json --only "$(ONLY)"
+	$(DEV_BUILD) $(SERVED) --bin run-tests --test $(TEST) $(DESCRIBE) >$(TARGET)/some-tests.json
+	$(DEV_BIN)/run-tests all $(TARGET)/some-tests.json --only "$(ONLY)"
 else
 	cargo test --locked -p $(or $(CRATE),oarlock-state) --lib $(ONLY)
 endif
@@ -181,7 +199,7 @@ fmt: ## rewrite the formatting
 lint: setup ## check formatting, and run clippy, ruff, mypy, shellcheck, go vet, staticcheck, actionlint and helm lint
 	@./deploy/setup.sh --lint
 	@failed=0; check() { echo "$$*"; "$$@" || failed=1; }; \
-	check cargo clippy $(DEV_FLAGS) --workspace --all-targets -- -D warnings; \
+	check cargo clippy $(DEV_FLAGS) --workspace --lib --bins --examples --benches --test '*' -- -D warnings; \
 	check cargo clippy --locked --workspace --no-default-features --bin oarlock --example ask_member -- -D warnings; \
 	check cargo fmt --all --check; \
 	check cargo fmt --manifest-path tests/fuzz/Cargo.toml --check; \
@@ -230,7 +248,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 	$(MAKE) fast TOOLCHAIN='./deploy/old-glibc.sh "$(ROCKSDB)-glibc-2.28"'
 	./deploy/packages/build.sh $(FAST) "$(DIST)"
 
-NIGHTLY := check-clone check-packages year compat console test-all test-optimized conformance findings offline recovery planted \
+NIGHTLY := check-clone check-packages year compat console test-all test-long test-optimized conformance findings offline recovery planted \
   fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients \
   soak-workers mistakes flipped-bits bounds places etcd-move "controls MINUTES=30"
 nightly-parts:

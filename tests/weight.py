@@ -2,7 +2,7 @@
 """Fails if the build has grown by a tenth since tests/weight.txt was written: tests/weight.py [--update] MESSAGES
 
 MESSAGES is the JSON output of cargo's unoptimized build; `make weight` passes it. The time of a build depends on the
-machine's load. The number of crates and the size of their machine code do not, and they determine that time.
+machine's load. The number of crates and the size of their machine code do not. They are a rough measure of that time.
 """
 
 import argparse

@@ -1,9 +1,11 @@
 //! Runs one process: tests of one program, or a shell command.
 
 use crate::program::{TestCase, TestProgram};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::unistd::Pid;
 use std::fmt;
 use std::io::{self, Read, Seek};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 /// Seconds after which a hanging process is killed, so that the others still run and the report names it.
@@ -23,6 +25,8 @@ pub enum TestJob<'a> {
 pub struct JobOutcome {
     pub name: String,
     pub elapsed: Duration,
+    /// Processor time of the job, with the servers that it has started and waited for.
+    pub processor_time: Duration,
     /// Standard output and standard error together.
     pub output: String,
     /// The reason, if the job has failed.
@@ -35,25 +39,23 @@ impl TestJob<'_> {
     /// Runs the job, with this seed for the arrangement of its members' threads.
     pub fn run(&self, seed: u64) -> JobOutcome {
         let started = Instant::now();
-        let (output, failure) = match self.execute(seed) {
-            Ok((status, output)) if status.success() => (output, None),
-            Ok((status, output)) if status.code() == Some(124) => {
-                (output, Some(format!("stopped after {TIMEOUT_SECONDS} s")))
-            }
-            Ok((status, output)) => (output, Some(status.to_string())),
-            Err(error) => (String::new(), Some(error.to_string())),
+        let (output, processor_time, failure) = match self.execute(seed) {
+            Ok((status, output, processor_time)) => (output, processor_time, failure_of(status)),
+            Err(error) => (String::new(), Duration::ZERO, Some(error.to_string())),
         };
         let passes_skipped_tests = matches!(self, Self::Tests { .. });
         JobOutcome {
             name: self.to_string(),
             elapsed: started.elapsed(),
+            processor_time,
             output,
             failure,
             passes_skipped_tests,
         }
     }
 
-    fn execute(&self, seed: u64) -> io::Result<(ExitStatus, String)> {
+    /// Returns the exit status, the output and the processor time.
+    fn execute(&self, seed: u64) -> io::Result<(ExitStatus, String, Duration)> {
         // `timeout` gives the job a process group, and passes signals to all of it. `setpriv` sends it one when this
         // program ends, so that no server survives an interruption.
         let mut command = Command::new("setpriv");
@@ -73,13 +75,36 @@ impl TestJob<'_> {
 
         // A pipe would stay open as long as any process that the job has left behind.
         let mut file = tempfile::tempfile()?;
-        let status =
-            command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file.try_clone()?).status()?;
+        let mut child =
+            command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file.try_clone()?).spawn()?;
+        let processor_time = processor_time_at_exit(&child).unwrap_or_default();
+        let status = child.wait()?;
+
         let mut output = Vec::new();
         file.rewind()?;
         file.read_to_end(&mut output)?;
-        Ok((status, String::from_utf8_lossy(&output).into_owned()))
+        Ok((status, String::from_utf8_lossy(&output).into_owned(), processor_time))
     }
+}
+
+fn failure_of(status: ExitStatus) -> Option<String> {
+    match status.code() {
+        Some(0) => None,
+        Some(124) => Some(format!("stopped after {TIMEOUT_SECONDS} s")),
+        _ => Some(status.to_string()),
+    }
+}
+
+/// Waits until a child has exited, without reaping it. Returns the processor time of the descendants that it has reaped.
+fn processor_time_at_exit(child: &Child) -> Option<Duration> {
+    let pid = Pid::from_raw(child.id().try_into().ok()?);
+    waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).ok()?;
+
+    // `cutime` and `cstime` of proc_pid_stat(5), in hundredths of a second.
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let fields = stat.rsplit_once(") ")?.1.split(' ').skip(13).take(2);
+    let hundredths: u64 = fields.filter_map(|field| field.parse::<u64>().ok()).sum();
+    Some(Duration::from_millis(10 * hundredths))
 }
 
 impl fmt::Display for TestJob<'_> {

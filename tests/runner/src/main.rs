@@ -1,4 +1,4 @@
-//! `run-tests`: runs one set of the tests that cargo has built, many at once, because most of them wait for servers.
+//! `run-tests`: runs one set of the tests that cargo has built, many at once.
 //!
 //! A test's attribute `ignore` and `tests/sets.toml` say to which set it belongs. The last line of the output counts the tests.
 
@@ -28,6 +28,9 @@ struct Args {
     /// Output of `cargo build --message-format=json`. A program in a later file replaces the same one in an earlier file.
     #[arg(required = true)]
     builds: Vec<PathBuf>,
+    /// Leave out the programs in this output of cargo, which have run already.
+    #[arg(long, value_name = "BUILD")]
+    without: Vec<PathBuf>,
     /// A shell command that runs beside the tests.
     #[arg(long, value_name = "COMMAND")]
     also: Vec<String>,
@@ -58,7 +61,7 @@ fn main() -> ExitCode {
 
 fn run(args: &Args) -> Result<TestReport, Box<dyn Error>> {
     let sets = Sets::read("tests/sets.toml".as_ref())?;
-    let mut programs = TestProgram::of_builds(&args.builds)?;
+    let mut programs = TestProgram::of_builds(&args.builds, &args.without)?;
     for program in &mut programs {
         program.tests.retain(|test| test.name.contains(&args.only));
     }
@@ -79,9 +82,9 @@ fn run(args: &Args) -> Result<TestReport, Box<dyn Error>> {
         run_all(&plan.alone, 1, seed, &mut report);
     }
 
-    report.print_slowest();
+    report.print_most_expensive();
     if !plan.left_out.is_empty() {
-        println!("\nLeft to `make test-all`, or to the target that is named:");
+        println!("\nLeft to `make test-all` and `make test-long`, or to the target that is named:");
         for (reason, count) in &plan.left_out {
             println!("{count:6}  {reason}");
         }

@@ -27,11 +27,13 @@ impl<'a> TestPlan<'a> {
         programs: &'a [TestProgram],
         commands: &'a [String],
     ) -> Result<Self, String> {
-        for pattern in &sets.first {
+        // Only this set is sure to get all programs.
+        let patterns = if set == TestSet::Rest { vec![&sets.first, &sets.long] } else { Vec::new() };
+        for pattern in patterns.into_iter().flatten() {
             let has_match = |program: &TestProgram| {
                 program.tests.iter().any(|test| pattern.matches(&program.name, &test.name))
             };
-            if set != TestSet::Both && !programs.iter().any(has_match) {
+            if !programs.iter().any(has_match) {
                 return Err(format!("tests/sets.toml names {:?}, which matches no test", pattern.0));
             }
         }
@@ -41,7 +43,7 @@ impl<'a> TestPlan<'a> {
         for program in programs {
             plan.add(sets, set, program)?;
         }
-        // Unit tests keep the processors busy, so they run before the end-to-end tests, which have timeouts.
+        // A process of unit tests takes longer than an end-to-end test, so it starts earlier.
         plan.together.sort_by_key(|job| match job {
             TestJob::Shell(_) => (0, false),
             TestJob::Tests { program, tests } => {
@@ -56,16 +58,23 @@ impl<'a> TestPlan<'a> {
         for test in &program.tests {
             let reason = test.ignored.as_deref().unwrap_or_default();
             let own_job = TestJob::Tests { program, tests: vec![test] };
-            match (set, sets.schedule(test)?) {
-                (TestSet::Bounds, TestSchedule::Bounds) => self.alone.push(own_job),
-                (TestSet::Bounds, _) | (TestSet::Rest, TestSchedule::Quick) => {}
-                (TestSet::Quick, TestSchedule::Together | TestSchedule::Alone)
-                | (_, TestSchedule::Bounds | TestSchedule::OwnTarget) => {
+            let schedule = sets.schedule(test)?;
+            let own_set = sets.set_of(&program.name, &test.name, schedule);
+            let is_due = match set {
+                TestSet::All => !matches!(own_set, None | Some(TestSet::Bounds)),
+                _ => own_set == Some(set),
+            };
+
+            if !is_due {
+                if matches!(set, TestSet::Quick | TestSet::All) {
                     *self.left_out.entry(reason).or_default() += 1;
                 }
-                (_, TestSchedule::Alone) => self.alone.push(own_job),
-                _ if program.is_end_to_end() => self.together.push(own_job),
-                _ => sharing_a_process.entry(reason).or_default().push(test),
+            } else if matches!(schedule, TestSchedule::Alone | TestSchedule::Bounds) {
+                self.alone.push(own_job);
+            } else if program.is_end_to_end() {
+                self.together.push(own_job);
+            } else {
+                sharing_a_process.entry(reason).or_default().push(test);
             }
         }
         self.together.extend(sharing_a_process.into_values().map(|tests| TestJob::Tests { program, tests }));
@@ -79,6 +88,7 @@ mod tests {
 
     const SETS: &str = r#"
         first = ["e2e_a long"]
+        long = ["e2e_a db::rare"]
         together = ["databases"]
         alone = ["time"]
     "#;
@@ -97,7 +107,15 @@ mod tests {
         vec![
             program(
                 "e2e_a",
-                &["db::one databases", "db::timed time", "put", "long", "soak hours: make soak"],
+                &[
+                    "db::one databases",
+                    "db::timed time",
+                    "db::rare databases",
+                    "db::rare_timed time",
+                    "put",
+                    "long",
+                    "soak hours: make soak",
+                ],
             ),
             program("unit", &["x", "slow databases", "y", "huge make bounds"]),
         ]
@@ -114,13 +132,21 @@ mod tests {
         let quick = TestPlan::new(&sets, TestSet::Quick, &programs, &[]).unwrap();
         assert_eq!(names(&quick.together), ["e2e_a long", "unit (2 tests)", "e2e_a put"]);
         assert!(quick.alone.is_empty());
-        let left_out = [("databases", 2), ("time", 1), ("hours: make soak", 1), ("make bounds", 1)];
+        let left_out = [("databases", 3), ("time", 2), ("hours: make soak", 1), ("make bounds", 1)];
         assert_eq!(quick.left_out, BTreeMap::from(left_out));
 
         let commands = ["true".to_owned()];
         let rest = TestPlan::new(&sets, TestSet::Rest, &programs, &commands).unwrap();
         assert_eq!(names(&rest.together), ["true", "unit slow", "e2e_a db::one"]);
-        assert_eq!(names(&rest.alone), ["e2e_a db::timed"]);
+        assert!(rest.alone.is_empty());
+
+        let quiet = TestPlan::new(&sets, TestSet::Quiet, &programs, &[]).unwrap();
+        assert!(quiet.together.is_empty());
+        assert_eq!(names(&quiet.alone), ["e2e_a db::timed"]);
+
+        let long = TestPlan::new(&sets, TestSet::Long, &programs, &[]).unwrap();
+        assert_eq!(names(&long.together), ["e2e_a db::rare"]);
+        assert_eq!(names(&long.alone), ["e2e_a db::rare_timed"]);
 
         let bounds = TestPlan::new(&sets, TestSet::Bounds, &programs, &[]).unwrap();
         assert!(bounds.together.is_empty());
@@ -137,7 +163,7 @@ mod tests {
     #[test]
     fn a_pattern_without_a_test_is_refused() {
         let sets = toml::from_str(&SETS.replace("e2e_a long", "unit renamed")).unwrap();
-        let error = TestPlan::new(&sets, TestSet::Quick, &programs(), &[]).err().unwrap();
+        let error = TestPlan::new(&sets, TestSet::Rest, &programs(), &[]).err().unwrap();
         assert!(error.contains("unit renamed"), "{error}");
     }
 }

@@ -44,19 +44,12 @@ struct CargoProfile {
 }
 
 impl TestProgram {
-    /// Returns the test programs that these files of cargo's messages name. Of two builds of one, the later counts.
-    pub fn of_builds(builds: &[PathBuf]) -> Result<Vec<Self>, Box<dyn Error>> {
-        let mut by_source = BTreeMap::new();
-        for build in builds {
-            let messages =
-                std::fs::read_to_string(build).map_err(|error| format!("{}: {error}", build.display()))?;
-            // Other lines are about libraries, build scripts and the end of the build.
-            let artifacts = messages.lines().filter_map(|line| serde_json::from_str::<Artifact>(line).ok());
-            for artifact in artifacts.filter(|artifact| artifact.profile.test) {
-                by_source.insert(artifact.target.src_path.clone(), artifact);
-            }
-        }
-        by_source.into_values().map(Self::list).collect()
+    /// Returns the test programs that the files of cargo's messages in `builds` name, and those in `excluded` do not.
+    pub fn of_builds(builds: &[PathBuf], excluded: &[PathBuf]) -> Result<Vec<Self>, Box<dyn Error>> {
+        let excluded = tests_by_source(excluded)?;
+        let included =
+            tests_by_source(builds)?.into_iter().filter(|(source, _)| !excluded.contains_key(source));
+        included.map(|(_, artifact)| Self::list(artifact)).collect()
     }
 
     /// Asks the program for its tests.
@@ -73,6 +66,21 @@ impl TestProgram {
     pub fn is_end_to_end(&self) -> bool {
         self.name.starts_with("e2e_")
     }
+}
+
+/// Returns the test programs in these files of cargo's messages. Of two builds of one program, the later counts.
+fn tests_by_source(builds: &[PathBuf]) -> Result<BTreeMap<PathBuf, Artifact>, Box<dyn Error>> {
+    let mut by_source = BTreeMap::new();
+    for build in builds {
+        let messages =
+            std::fs::read_to_string(build).map_err(|error| format!("{}: {error}", build.display()))?;
+        // Other lines are about libraries, build scripts and the end of the build.
+        let artifacts = messages.lines().filter_map(|line| serde_json::from_str::<Artifact>(line).ok());
+        for artifact in artifacts.filter(|artifact| artifact.profile.test) {
+            by_source.insert(artifact.target.src_path.clone(), artifact);
+        }
+    }
+    Ok(by_source)
 }
 
 /// Returns the ignored tests of a program, each with its reason.

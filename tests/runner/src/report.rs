@@ -3,8 +3,8 @@
 use crate::job::JobOutcome;
 use std::time::Duration;
 
-/// Number of jobs in the list of the slowest.
-const SLOWEST: usize = 30;
+/// Number of jobs in the list of the most expensive.
+const MOST_EXPENSIVE: usize = 15;
 /// Number of lines of a failed job that the summary repeats. A program that crashes gives the cause at its end.
 const LAST_LINES: usize = 6;
 
@@ -16,14 +16,15 @@ pub struct TestReport {
     skipped: usize,
     /// The name and the last lines of each job that has failed.
     failed_jobs: Vec<String>,
+    /// The processor time and the name of each job.
     times: Vec<(Duration, String)>,
 }
 
 impl TestReport {
     /// Counts the tests of a job, and prints its outcome. Of a job that has passed, only seeds and skipped tests are shown.
     pub fn add(&mut self, outcome: JobOutcome) {
-        let JobOutcome { name, elapsed, output, failure, passes_skipped_tests } = outcome;
-        let seconds = elapsed.as_secs_f64();
+        let JobOutcome { name, elapsed, processor_time, output, failure, passes_skipped_tests } = outcome;
+        let times = format!("{:6.1} s {:6.1} s CPU", elapsed.as_secs_f64(), processor_time.as_secs_f64());
 
         let skips = output.lines().filter(|line| is_skip(line)).count();
         // A suite that prints no counts in the format of Rust's test harness counts as one test.
@@ -41,27 +42,28 @@ impl TestReport {
         if let Some(failure) = failure {
             // A program that crashes prints no counts.
             self.failed += count(&output, "failed;").max(1);
-            println!("FAILED {seconds:6.1} s  {name}: {failure}\n{output}");
+            println!("FAILED {times}  {name}: {failure}\n{output}");
             self.failed_jobs.push(format!("{name}\n{}", last_lines(&output)));
         } else {
             let verdict = if skips > 0 { "skipped" } else { "ok" };
-            println!("{verdict:7}{seconds:6.1} s  {name}");
+            println!("{verdict:7}{times}  {name}");
             for line in output.lines().filter(|line| is_notable(line)) {
-                println!("{:17}{line}", "");
+                println!("{:30}{line}", "");
             }
         }
-        self.times.push((elapsed, name));
+        self.times.push((processor_time, name));
     }
 
     pub fn is_success(&self) -> bool {
         self.failed == 0 && self.passed + self.skipped > 0
     }
 
-    pub fn print_slowest(&mut self) {
+    pub fn print_most_expensive(&mut self) {
         self.times.sort_by(|one, other| other.cmp(one));
-        println!("\nThe slowest:");
-        for (elapsed, name) in self.times.iter().take(SLOWEST) {
-            println!("{:6} s  {name}", elapsed.as_secs());
+        let total: Duration = self.times.iter().map(|(time, _)| *time).sum();
+        println!("\nThe most expensive, of {} s of processor time:", total.as_secs());
+        for (time, name) in self.times.iter().take(MOST_EXPENSIVE) {
+            println!("{:6} s  {name}", time.as_secs());
         }
     }
 
@@ -106,6 +108,7 @@ mod tests {
         JobOutcome {
             name: "job".into(),
             elapsed: Duration::ZERO,
+            processor_time: Duration::ZERO,
             output: output.into(),
             failure,
             passes_skipped_tests: true,

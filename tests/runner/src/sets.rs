@@ -10,10 +10,14 @@ use std::path::Path;
 pub enum TestSet {
     /// The tests of `make test` and `cargo test`: all that are not marked with `#[ignore]`.
     Quick,
-    /// The tests that `make test-all` adds.
+    /// The ignored tests that CI runs many at once.
     Rest,
-    /// Both sets, for `make quick`, which builds only some of the programs.
-    Both,
+    /// The ignored tests that CI runs while nothing else does.
+    Quiet,
+    /// The ignored tests for which CI has no time.
+    Long,
+    /// All of the above, for `make quick`, which builds only some of the programs.
+    All,
     /// The tests of `make bounds`.
     Bounds,
 }
@@ -23,9 +27,9 @@ pub enum TestSet {
 pub enum TestSchedule {
     /// In the quick set.
     Quick,
-    /// In the other set, beside other tests.
+    /// Beside other tests.
     Together,
-    /// In the other set, while nothing else runs.
+    /// While nothing else runs.
     Alone,
     /// In the set of `make bounds`, while nothing else runs.
     Bounds,
@@ -39,6 +43,8 @@ pub enum TestSchedule {
 pub struct Sets {
     /// Tests that start before the others, in this order.
     pub first: Vec<TestPattern>,
+    /// Ignored tests that are left to the set [`Long`](TestSet::Long).
+    pub long: Vec<TestPattern>,
     /// Reasons of the ignored tests that run beside each other.
     together: Vec<String>,
     /// Reasons of the ignored tests that run one after another.
@@ -76,6 +82,19 @@ impl Sets {
             Some(reason) => {
                 Err(format!("{} is ignored for {reason:?}, which tests/sets.toml lacks", test.name))
             }
+        }
+    }
+
+    /// Returns the set to which a test belongs, or `None` if only its own target runs it.
+    pub fn set_of(&self, program: &str, test: &str, schedule: TestSchedule) -> Option<TestSet> {
+        let is_long = self.long.iter().any(|pattern| pattern.matches(program, test));
+        match schedule {
+            TestSchedule::Quick => Some(TestSet::Quick),
+            TestSchedule::Together | TestSchedule::Alone if is_long => Some(TestSet::Long),
+            TestSchedule::Together => Some(TestSet::Rest),
+            TestSchedule::Alone => Some(TestSet::Quiet),
+            TestSchedule::Bounds => Some(TestSet::Bounds),
+            TestSchedule::OwnTarget => None,
         }
     }
 
