@@ -4,7 +4,6 @@ use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, eventually};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
-use std::time::Duration;
 
 /// Exit codes from the documentation.
 const USAGE: i32 = 2;
@@ -148,12 +147,13 @@ async fn watches() {
 async fn sessions_and_ephemerals() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
-    let mut child = oarlock.start(&mut oarlock.command(&["session", "open", "--ttl", "5s"]));
+    // The command learns of the end of its session at its next keep-alive, so a longer timeout slows the test.
+    let mut child = oarlock.start(&mut oarlock.command(&["session", "open", "--ttl", "15s"]));
     let mut out = BufReader::new(child.stdout.take().expect("it was asked for")).lines();
     let id = out.next().expect("its id").expect("text");
     oarlock.text(&["put", "/owned", "x", "--owner", &id]);
     let session = oarlock.json(&["session", "get", &id]);
-    assert_eq!((number(&session, "timeout_ms"), &session["attached_keys"][0]), (5_000, &"/owned".into()));
+    assert_eq!((number(&session, "timeout_ms"), &session["attached_keys"][0]), (15_000, &"/owned".into()));
     assert!(oarlock.text(&["session", "get", &id]).contains("owns /owned"));
     assert!(oarlock.text(&["session", "ls"]).contains(&id));
     assert_eq!(oarlock.json_lines(&["session", "ls"]).len(), 1);
@@ -178,15 +178,15 @@ async fn ephemerals(oarlock: &Oarlock) {
     let first = oarlock.start(&mut oarlock.command(&["ephemeral", "/lock", "first", "--exclusive"]));
     eventually("the first has the lock", async || oarlock.run(&["get", "/lock"]).code == 0).await;
     let waiting = ["ephemeral", "/lock", "second", "--exclusive", "--", "true"];
-    let second = oarlock.start(&mut oarlock.command(&waiting));
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    let mut second = oarlock.start(&mut oarlock.command(&waiting));
+    let mut messages = BufReader::new(second.stderr.as_mut().expect("it was asked for")).lines();
+    assert!(messages.any(|line| line.expect("text").contains("is held (first); waiting")));
     assert_eq!(oarlock.text(&["get", "/lock"]), "first");
     interrupt(&first);
     let first = CommandOutput::from(first.wait_with_output().expect("it ends"));
     assert_eq!(first.code, 0, "{first:?}");
     let second = CommandOutput::from(second.wait_with_output().expect("it gets the lock and ends"));
     assert_eq!(second.code, 0, "{second:?}");
-    assert!(second.err.contains("is held (first); waiting"), "{second:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

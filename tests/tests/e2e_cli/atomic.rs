@@ -2,16 +2,15 @@
 //! languages use it.
 
 use mysql_async::prelude::Queryable;
-use oarlock_test_cluster::{Cluster, Oarlock, eventually, free_ports};
+use oarlock_test_cluster::{Cluster, Oarlock, eventually, free_ports, wait_for_value};
 use oarlock_test_databases::{Server, mariadb, postgres};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::process::Child;
-use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Maximum time for which a branch may be in doubt after its coordinator was killed.
-const IN_DOUBT_MAX: Duration = Duration::from_secs(10);
+/// Longest timeout of the agent's sessions. A branch is in doubt until the session of its dead coordinator has expired.
+const SESSION_TIMEOUT_MS_MAX: u64 = 10_000;
 
 /// Request body that begins a transaction with a branch in each database.
 const BOTH: &str = r#"{"branches": ["bank", "shop"]}"#;
@@ -277,12 +276,9 @@ fn says_what_was_not_looked_at(stage: &Stage) {
 
 /// The agent rolls back a transaction whose program has not asked for a commit in time.
 async fn says_how_programs_get_more_time(stage: &Stage, id: &str) {
-    let (path, mut answer, begun) = (format!("/v1/atomic/{id}"), Value::Null, Instant::now());
-    while answer["outcome"] != "aborted" {
-        assert!(begun.elapsed() < 2 * IN_DOUBT_MAX, "{answer}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        answer = stage.ask("GET", &path, &[], "").await.1;
-    }
+    let path = format!("/v1/atomic/{id}");
+    let read = async || stage.ask("GET", &path, &[], "").await.1;
+    let answer = wait_for_value(read, |answer| answer["outcome"] == "aborted").await;
     assert!(answer["reason"].to_string().contains("atomic_deadline"), "{answer}");
 }
 
@@ -290,15 +286,18 @@ async fn says_how_programs_get_more_time(stage: &Stage, id: &str) {
 async fn leaves_nobody_in_doubt(stage: &mut Stage) {
     let before = stage.cents().await;
     let id = stage.works(&["bank", "shop"]).await;
+    let sessions = stage.oarlock.json_lines(&["session", "ls"]);
+    let longest = sessions.iter().filter_map(|session| session["timeout_ms"].as_u64()).max();
+    assert!(longest.is_some_and(|longest| longest <= SESSION_TIMEOUT_MS_MAX), "{sessions:?}");
+
     stage.kill_agent();
-    let killed = Instant::now();
     let listed = stage.oarlock.json_lines(&stage.typed(&["ls"]));
     assert_eq!((&listed[0]["id"], &listed[0]["prepared"]), (&json!(id), &json!(["bank", "shop"])));
-    while !stage.oarlock.text(&stage.typed(&["ls"])).lines().skip(1).collect::<String>().is_empty() {
-        assert!(killed.elapsed() < IN_DOUBT_MAX, "still in doubt");
+    eventually("nothing is in doubt", async || {
         stage.oarlock.text(&stage.typed(&["resolve", "--once"]));
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+        stage.oarlock.text(&stage.typed(&["ls"])).lines().skip(1).all(str::is_empty)
+    })
+    .await;
     assert_eq!(stage.cents().await, before);
 }
 

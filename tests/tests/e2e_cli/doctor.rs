@@ -3,7 +3,7 @@
 use super::groups::Background;
 use oarlock_client::Client;
 use oarlock_test_cluster::{
-    Cluster, DEFAULT_ELECTIONS, Oarlock, PATIENCE, free_ports, previous, wait_for_value,
+    Cluster, DEFAULT_ELECTIONS, Oarlock, eventually, free_ports, previous, wait_for_value,
 };
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
@@ -91,10 +91,8 @@ async fn an_operator_logs_in_without_a_majority_and_sees_only_what_is_permitted(
         oarlock.text(&["auth", "add", role, "--role", role, "--new-password-file", &file]);
     }
     oarlock.text(&["auth", "enable"]);
-    let (first, deadline) = (Oarlock::new(&cluster.endpoints()[..1]), Instant::now() + PATIENCE);
-    while doctor(&first, &[]).0 != REFUSED {
-        assert!(Instant::now() < deadline, "n1 does not ask for a login");
-    }
+    let first = Oarlock::new(&cluster.endpoints()[..1]);
+    eventually("n1 asks for a login", async || doctor(&first, &[]).0 == REFUSED).await;
     cluster.members[1].kill();
     cluster.members[2].pause();
 
@@ -151,9 +149,12 @@ async fn a_rolling_upgrade_is_only_advice_and_old_members_are_not_silent() {
         }
     }
     wait_for_doctor(&oarlock, &[], is_healthy).await;
-    for member in &cluster.members {
-        assert!(!member.log().contains("unknown to this member"), "{}", member.last_words());
-    }
     let client = Client::connect(cluster.endpoints()).await.expect("it listens");
     assert_eq!(client.diagnose().await.expect("it answers").members.len(), 3);
+
+    // A log is complete only after the stop.
+    for member in &mut cluster.members {
+        assert!(member.stop().await, "{}", member.last_words());
+        assert!(!member.log().contains("unknown to this member"), "{}", member.last_words());
+    }
 }

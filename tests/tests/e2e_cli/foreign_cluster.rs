@@ -1,6 +1,6 @@
 //! Tests of commands whose endpoints include a member of another cluster.
 
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually, eventually_blocking};
 use oarlock_tests::start_held_at_level;
 
 async fn revision_of(cluster: &Cluster) -> u64 {
@@ -17,9 +17,12 @@ async fn check_commands_beside(foreign: &Cluster, own: &Cluster) {
 
     // A member that answers late has no vote, so a loaded machine may need another run.
     let expect = |endpoints: &[String], command: &[&str], is_expected: &dyn Fn(i32, &str) -> bool| {
-        let runs = std::iter::repeat_with(|| Oarlock::new(endpoints).run(command)).take(5);
-        let mut runs = runs.inspect(|ran| println!("{command:?}: {ran:?}"));
-        assert!(runs.any(|ran| is_expected(ran.code, &format!("{}{}", ran.out, ran.err))), "{command:?}");
+        eventually_blocking(&format!("{command:?}"), || {
+            let _ = std::fs::remove_file(&file);
+            let ran = Oarlock::new(endpoints).run(command);
+            println!("{command:?}: {ran:?}");
+            is_expected(ran.code, &format!("{}{}", ran.out, ran.err))
+        });
     };
     expect(&all, &["site", "status"], &|code, text| {
         code == 0 && text.contains("ours") && !text.contains("theirs") && text.contains("different clusters")
@@ -37,7 +40,6 @@ async fn check_commands_beside(foreign: &Cluster, own: &Cluster) {
     ];
     for command in refused {
         expect(&all[..2], command, &|code, text| code != 0 && text.contains("one cluster only"));
-        let _ = std::fs::remove_file(&file);
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::doctor::{IGNORED, REFUSED, UNHEALTHY, USAGE, doctor, findings, is_healthy, wait_for_doctor};
 use oarlock_client::Client;
-use oarlock_test_cluster::{Certificates, Cluster, DEFAULT_ELECTIONS, Oarlock, PATIENCE};
+use oarlock_test_cluster::{Certificates, Cluster, DEFAULT_ELECTIONS, Oarlock, PATIENCE, eventually};
 use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -171,10 +171,12 @@ async fn a_new_certificate_with_a_short_life_is_no_finding() {
     certificates.add(&["--member=short=127.0.0.1", "--days=7"]);
     let flags =
         certificates.flags(&[("--cert-file", "member-short.crt"), ("--key-file", "member-short.key")]);
-    let cluster = Cluster::start(1, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    let mut cluster = Cluster::start(1, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
     let (_, result) =
         wait_for_doctor(&Oarlock::new(&cluster.endpoints()), &["--cacert", &authority], |_| true).await;
     assert_eq!(sentence(&result, "certificate-ends"), None);
+    // The log is complete only after the stop.
+    assert!(cluster.members[0].stop().await);
     assert!(!cluster.members[0].log().contains("a certificate ends soon"));
 }
 
@@ -183,15 +185,10 @@ async fn status_says_that_there_is_no_leader() {
     const WARNING: &str = "no member knows a leader";
     let mut cluster = Cluster::start(2, &[DEFAULT_ELECTIONS]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
-    let wait_until_it_warns = |is_wanted: bool| {
-        let deadline = Instant::now() + PATIENCE;
-        while oarlock.run(&["status"]).err.contains(WARNING) != is_wanted {
-            assert!(Instant::now() < deadline, "the warning is wanted: {is_wanted}");
-        }
-    };
-    wait_until_it_warns(false);
+    let warns = || oarlock.run(&["status"]).err.contains(WARNING);
+    eventually("there is no warning", async || !warns()).await;
     cluster.members[1].kill();
-    wait_until_it_warns(true);
+    eventually("there is a warning", async || warns()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

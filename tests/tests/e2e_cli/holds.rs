@@ -2,7 +2,7 @@
 //! ends. After a signal, both end in order.
 
 use nix::sys::signal::Signal;
-use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, eventually_blocking, send_signal};
+use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking, send_signal};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
@@ -51,14 +51,8 @@ impl Drop for Held {
 }
 
 fn ended(child: &mut Child) -> ExitStatus {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(status) = child.try_wait().expect("a child can be waited for") {
-            return status;
-        }
-        assert!(Instant::now() < deadline, "it did not end within {PATIENCE:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    eventually_blocking("it ends", || child.try_wait().expect("a child can be waited for").is_some());
+    child.wait().expect("it has ended")
 }
 
 fn beats(file: &Path) -> bool {
@@ -125,7 +119,8 @@ async fn what_a_command_leaves_running_ends_with_it() {
     let oarlock = Oarlock::new(&cluster.endpoints());
     let file = cluster.directory().join("left");
     let path = file.to_str().expect("a path is text");
-    let begin = BEATS.replace("& wait", ">/dev/null 2>&1 & sleep 0.3; exit 5");
+    let begin =
+        BEATS.replace("& wait", r#">/dev/null 2>&1 & until [ -e "$0" ]; do sleep 0.02; done; exit 5"#);
     let ran = oarlock.run(&["lock", "x", "--", "sh", "-c", &begin, path]);
     assert_eq!(ran.code, 5, "{ran:?}");
     assert!(ran.err.contains("left running"), "{ran:?}");

@@ -63,7 +63,7 @@ async fn endpoints_and_times_are_read_as_they_are_written() {
         command.env("OARLOCK_ENDPOINTS", variable).output().expect("it runs").into()
     };
     for variable in [format!("{address}, "), format!(" {url}/ ,,{address}\r"), format!("\"{url}\"")] {
-        let ran = with(&variable, &["--timeout", "5", "put", "/k", "v"]);
+        let ran = with(&variable, &["--timeout", "120", "put", "/k", "v"]);
         assert_eq!(ran.code, 0, "{variable:?}: {ran:?}");
     }
     let secure = with(&format!("https://{address}"), &["get", "/k"]);

@@ -3,9 +3,8 @@
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, NEVER, Oarlock, PATIENCE, free_ports};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, NEVER, Oarlock, PATIENCE, eventually, free_ports};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Asks for a name over UDP and TCP, which must agree. Returns the code and the records.
@@ -50,15 +49,17 @@ async fn request(
     (response[9..12].parse().expect("a status"), serde_json::from_str(json).expect("JSON"))
 }
 
+/// Returns the status of the first member's response to a request for the leader of `billing`.
+async fn leader_status(cluster: &Cluster) -> u16 {
+    request(cluster, "GET", "/v1/leaders/billing", None, "").await.0
+}
+
 /// Starts a member with DNS, and waits until it answers for leaders.
 async fn start() -> (Cluster, Client, String) {
     let dns = format!("127.0.0.1:{}", free_ports(1)[0]);
     let cluster = Cluster::start(1, &["--dns-listen", &dns]).await;
     let client = Client::connect(cluster.endpoints()).await.expect("the cluster is ready");
-    let deadline = Instant::now() + PATIENCE;
-    while request(&cluster, "GET", "/v1/leaders/billing", None, "").await.0 != 404 {
-        assert!(Instant::now() < deadline, "the member does not read its registry");
-    }
+    eventually("the member reads its registry", async || leader_status(&cluster).await == 404).await;
     (cluster, client, dns)
 }
 
@@ -110,23 +111,18 @@ async fn a_member_without_a_majority_names_no_leader_and_claims_no_small_age() {
     let client = Client::connect(cluster.endpoints()).await.expect("the cluster is ready");
     let session = client.session().timeout(NEVER).open().await.expect("a session");
     let _leadership = session.election("billing").campaign("127.0.0.7:80").await.expect("it is vacant");
-    let deadline = Instant::now() + PATIENCE;
-    while request(&cluster, "GET", "/v1/leaders/billing", None, "").await.0 != 200 {
-        assert!(Instant::now() < deadline, "the member does not find the leader");
-    }
+    eventually("the member finds the leader", async || leader_status(&cluster).await == 200).await;
     cluster.members[1].kill();
     cluster.members[2].kill();
-    while !matches!(request(&cluster, "GET", "/v1/leaders/billing", None, "").await.0, 503 | 504) {
-        assert!(Instant::now() < deadline, "the member keeps naming the leader");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    eventually("the member names no leader", async || matches!(leader_status(&cluster).await, 503 | 504))
+        .await;
 
     cluster.members[0].kill();
     cluster.members[0].start();
-    while !cluster.members[0].http_get("/v1/services/web").await.is_some_and(|got| got.contains("age_ms")) {
-        assert!(Instant::now() < deadline + PATIENCE, "the member does not answer");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    let has_age = async || {
+        cluster.members[0].http_get("/v1/services/web").await.is_some_and(|got| got.contains("age_ms"))
+    };
+    eventually("the member answers", has_age).await;
     assert_eq!(request(&cluster, "GET", "/v1/services/web", None, "").await.1["age_ms"], i32::MAX);
 }
 

@@ -2,11 +2,10 @@
 //! when the hold is lost.
 
 use nix::sys::signal::Signal;
-use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, eventually_blocking, send_signal};
+use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking, send_signal};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 const USAGE: i32 = 2;
 const NOT_FOUND: i32 = 3;
@@ -30,14 +29,8 @@ impl Running {
 
     /// Waits until the command ends, and returns its exit code.
     fn code(&mut self) -> i32 {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            if let Some(status) = self.0.try_wait().expect("a child can be waited for") {
-                return status.code().unwrap_or(-1);
-            }
-            assert!(Instant::now() < deadline, "it did not end within {PATIENCE:?}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        eventually_blocking("it ends", || self.0.try_wait().expect("a child can be waited for").is_some());
+        self.0.wait().expect("it has ended").code().unwrap_or(-1)
     }
 
     fn signal(&self, signal: Signal) {

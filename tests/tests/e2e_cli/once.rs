@@ -1,6 +1,7 @@
 //! Tests `oarlock once` with a real server: hosts that start together or late, failures, crashes, and old records.
 
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
 use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, send_signal};
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
@@ -78,7 +79,7 @@ fn a_job_that_is_killed(oarlock: &Oarlock) {
 }
 
 /// A job that ends with exit code 0 when it is stopped.
-const ENDS_WELL: &str = "trap 'exit 0' TERM; echo begun; sleep 60 & wait";
+const ENDS_WELL: &str = "trap 'echo ended; exit 0' TERM; echo begun; sleep 600 & wait";
 
 fn begin(oarlock: &Oarlock, name: &str) -> Child {
     started(oarlock.start(&mut oarlock.command(&["once", name, "--", "sh", "-c", ENDS_WELL])))
@@ -86,10 +87,14 @@ fn begin(oarlock: &Oarlock, name: &str) -> Child {
 
 /// Waits until the job runs.
 fn started(mut runner: Child) -> Child {
+    assert_eq!(next_line(&mut runner), "begun\n");
+    runner
+}
+
+fn next_line(runner: &mut Child) -> String {
     let mut line = String::new();
     BufReader::new(runner.stdout.as_mut().expect("it is a pipe")).read_line(&mut line).expect("text");
-    assert_eq!(line, "begun\n");
-    runner
+    line
 }
 
 fn runners_that_do_not_finish(oarlock: &Oarlock) {
@@ -118,11 +123,12 @@ fn runners_that_do_not_finish(oarlock: &Oarlock) {
     assert_eq!(job(oarlock, &["interrupted"]), "2");
 
     // The job has ended before its suspended runner sees the signal that both have got.
-    let mut command = oarlock.command(&["once", "suspended", "--ttl", "20s", "--", "sh", "-c", ENDS_WELL]);
-    let suspended = started(oarlock.start(command.process_group(0)));
+    let mut command = oarlock.command(&["once", "suspended", "--ttl", "1h", "--", "sh", "-c", ENDS_WELL]);
+    let mut suspended = started(oarlock.start(command.process_group(0)));
     send_signal(suspended.id(), Signal::SIGSTOP);
-    let signals = format!("kill -TERM -{0}; sleep 0.5; kill -CONT {0}", suspended.id());
-    assert!(Command::new("sh").args(["-c", &signals]).status().expect("there is a shell").success());
+    killpg(Pid::from_raw(suspended.id() as i32), Signal::SIGTERM).expect("it is our group");
+    assert_eq!(next_line(&mut suspended), "ended\n");
+    send_signal(suspended.id(), Signal::SIGCONT);
     assert_eq!(ended(suspended).code, CONDITION);
     assert_eq!(job(oarlock, &["suspended"]), "2");
 }

@@ -1,11 +1,11 @@
 //! Tests `oarlock plan`: its archives start a member with TLS, and its settings let `oarlock` reach that member.
 
-use oarlock_test_cluster::{CommandOutput, Oarlock, PATIENCE, ServerProcess, binary, free_ports};
+use oarlock_test_cluster::{CommandOutput, Oarlock, Polling, ServerProcess, binary, free_ports};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Runs `oarlock` in `home`, as a user whose home directory that is and who has set no variable.
 fn run(home: &Path, arguments: &[&str]) -> CommandOutput {
@@ -82,10 +82,9 @@ fn a_planned_member_serves_its_users_and_nobody_else() {
     let mut command = Command::new(binary("oarlockd"));
     command.arg("--config-file").arg(home.join("oarlockd.toml"));
     member.start(command, |mut command| command.spawn()).expect("it starts");
-    let deadline = Instant::now() + PATIENCE;
+    let mut polling = Polling::start();
     while run(home, &["put", "/k", "v"]).code != 0 {
-        assert!(Instant::now() < deadline, "{}", member.log());
-        std::thread::sleep(Duration::from_millis(100));
+        std::thread::sleep(polling.next_pause(|| member.log()));
     }
     assert!(succeeds(home, "status").contains("leader"));
     assert_eq!(succeeds(home, "--config-file client.toml get /k"), "v\n");

@@ -89,7 +89,7 @@ fn delayed_items(oarlock: &Oarlock) {
 async fn killed_workers(oarlock: &Oarlock) {
     let claimed = || oarlock.json(&["queue", "ls", "/k"])["claimed"].clone();
     oarlock.text(&["queue", "put", "/k", "x"]);
-    let sleeping = ["queue", "run", "/k", "--ttl", "1s", "--name", "doomed", "--", "sleep", "10"];
+    let sleeping = ["queue", "run", "/k", "--ttl", "3s", "--name", "doomed", "--", "sleep", "600"];
     let mut doomed = oarlock.start(&mut oarlock.command(&sleeping));
     eventually("it is claimed", async || claimed()["worker"] == "doomed").await;
     doomed.kill().expect("it runs");
@@ -98,7 +98,7 @@ async fn killed_workers(oarlock: &Oarlock) {
     assert_eq!(attempt, "2", "the item came back by itself");
 
     let item = oarlock.text(&["queue", "put", "/k", "x"]);
-    let losing = oarlock.start(&mut oarlock.command(&["queue", "run", "/k", "--", "sleep", "10"]));
+    let losing = oarlock.start(&mut oarlock.command(&["queue", "run", "/k", "--", "sleep", "600"]));
     eventually("it is claimed", async || !claimed().is_null()).await;
     assert!(oarlock.fails(NOT_FOUND, &["queue", "discard", "/k", &item]).contains("has claimed it"));
     oarlock.text(&["session", "close", claimed()["session"].as_str().expect("an id")]);
@@ -106,6 +106,24 @@ async fn killed_workers(oarlock: &Oarlock) {
     assert_eq!(losing.code, SESSION_LOST, "{losing:?}");
     assert!(losing.err.contains("stopping the command"), "{losing:?}");
     eventually("it is free", async || claimed().is_null()).await;
+}
+
+/// Number of watches of an idle member, which follows the service registry.
+const OWN_WATCHES: u64 = 1;
+
+async fn open_watches(cluster: &Cluster) -> u64 {
+    let metrics = cluster.members[0].http_get("/metrics").await.expect("a response");
+    let count = metrics.lines().find_map(|line| line.strip_prefix("oarlock_watches "));
+    count.and_then(|count| count.parse().ok()).expect("it is a gauge")
+}
+
+/// Starts `barrier wait /b`, and returns it when it has seen the barrier up.
+async fn start_waiting(cluster: &Cluster, oarlock: &Oarlock, flags: &[&str]) -> Child {
+    eventually("the watches of earlier commands end", async || open_watches(cluster).await == OWN_WATCHES)
+        .await;
+    let waiting = oarlock.start(oarlock.command(&["barrier", "wait", "/b"]).args(flags));
+    eventually("it watches the barrier", async || open_watches(cluster).await > OWN_WATCHES).await;
+    waiting
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -116,18 +134,18 @@ async fn barriers() {
     assert_eq!(oarlock.text(&["barrier", "raise", "/b", "--reason", "busy"]), "raised");
     assert!(oarlock.fails(CONDITION, &["barrier", "raise", "/b"]).contains("up already"));
     assert!(oarlock.fails(CONDITION, &["barrier", "wait", "/b", "--for", "300ms"]).contains("still up"));
-    let waiting = oarlock.start(&mut oarlock.command(&["--output", "json", "barrier", "wait", "/b"]));
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    let waiting = start_waiting(&cluster, &oarlock, &["--output", "json"]).await;
     assert_eq!(oarlock.json(&["barrier", "lift", "/b"])["lifted"], "/b");
     let waited: Value = serde_json::from_str(&ended(waiting).out).expect("JSON");
     assert_eq!(waited["how"], "lifted");
     oarlock.fails(NOT_FOUND, &["barrier", "lift", "/b"]);
     let mut raised =
-        oarlock.start(&mut oarlock.command(&["barrier", "raise", "/b", "--ttl", "1s", "--", "sleep", "10"]));
+        oarlock.start(&mut oarlock.command(&["barrier", "raise", "/b", "--ttl", "3s", "--", "sleep", "600"]));
     eventually("it is up", async || oarlock.run(&["get", "/b"]).code == 0).await;
+    let waiting = start_waiting(&cluster, &oarlock, &[]).await;
     raised.kill().expect("it runs");
     raised.wait().expect("it ends");
-    assert_eq!(oarlock.text(&["barrier", "wait", "/b"]), "owner gone");
+    assert_eq!(ended(waiting).out, "owner gone\n");
     assert_eq!(oarlock.run(&["barrier", "raise", "/b", "--", "sh", "-c", "exit 9"]).code, 9);
     assert_eq!(oarlock.text(&["barrier", "wait", "/b"]), "not up", "it went with the command");
     double_barriers(&oarlock).await;
@@ -135,8 +153,7 @@ async fn barriers() {
 
 async fn double_barriers(oarlock: &Oarlock) {
     let enter = |command: &[&str]| {
-        let words =
-            [&["--output", "json", "barrier", "enter", "/d", "--size", "2", "--ttl", "2s"], command].concat();
+        let words = [&["--output", "json", "barrier", "enter", "/d", "--size", "2"], command].concat();
         oarlock.start(&mut oarlock.command(&words))
     };
     let there = || oarlock.json(&["barrier", "ls", "/d"]);
@@ -146,8 +163,8 @@ async fn double_barriers(oarlock: &Oarlock) {
     let one = enter(&["--", "sh", "-c", "exit 5"]);
     eventually("one waits", async || count() == 1).await;
     assert!(oarlock.text(&["barrier", "ls", "/d"]).starts_with("waiting"));
-    let two = enter(&["--", "sleep", "1"]);
     let begun = Instant::now();
+    let two = enter(&["--", "sleep", "1"]);
     let (one, two) = (ended(one), ended(two));
     assert_eq!((one.code, two.code), (5, 0), "{one:?} {two:?}");
     assert!(begun.elapsed() >= Duration::from_secs(1), "the first left with the second");
@@ -160,7 +177,7 @@ async fn double_barriers(oarlock: &Oarlock) {
     assert_eq!(generation(&one), generation(&two));
 
     // An operator removes a participant that hangs. A killed participant leaves when its session ends.
-    let (hanging, mut killed) = (enter(&[]), enter(&["--", "sleep", "10"]));
+    let (hanging, mut killed) = (enter(&[]), enter(&["--ttl", "3s", "--", "sleep", "600"]));
     eventually("both are inside", async || there()["generation"].is_u64()).await;
     assert!(oarlock.text(&["barrier", "ls", "/d"]).contains("is inside"));
     killed.kill().expect("it runs");

@@ -331,14 +331,18 @@ async fn a_signal_that_kills_the_leftovers_is_no_plain_success() {
     let oarlock = Oarlock::new(&cluster.endpoints());
     let mut once = oarlock.command(&["once", "o", "--grace", "5m", "--"]);
     once.process_group(0);
-    let mut job =
-        WrappedScript::under(once, "(while kill -0 $$; do sleep 0.1; done; echo >ready; exec sleep 600) &");
+    let mut job = WrappedScript::under(
+        once,
+        "(while kill -0 $$; do sleep 0.1; done; echo $BASHPID >ready; exec sleep 600) &",
+    );
     job.wait_for("ready", "\n");
 
     // `oarlock` is the last to learn of the signal.
     job.signal(Signal::SIGSTOP);
     kill(Pid::from_raw(-(job.process.id() as i32)), Signal::SIGUSR2).expect("it is our group");
-    std::thread::sleep(Duration::from_millis(500));
+    // A process that has ended has no directory, even before its parent has collected it.
+    let directory = format!("/proc/{}/cwd", job.read("ready").trim());
+    eventually_blocking("the leftover ends", || !Path::new(&directory).exists());
     job.signal(Signal::SIGCONT);
     job.code();
     let state = oarlock.json(&["once", "--list"])["state"].clone();
@@ -354,6 +358,7 @@ async fn a_signal_to_reload_leaves_a_finished_command_done() {
     job.wait_for("ready", "\n");
 
     job.signal(Signal::SIGUSR1);
+    // Nothing must happen, so there is no condition to wait for.
     std::thread::sleep(Duration::from_millis(500));
     job.let_finish();
     assert_eq!(job.code(), 0);

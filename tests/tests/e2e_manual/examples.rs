@@ -1,7 +1,7 @@
 //! Runs the examples of the client library that demonstrate a behaviour, with three real servers.
 
 use nix::sys::signal::Signal;
-use oarlock_test_cluster::{Cluster, PATIENCE, binary, send_signal};
+use oarlock_test_cluster::{Cluster, binary, eventually_blocking, send_signal};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -50,10 +50,8 @@ async fn a_till_sells_while_the_cluster_is_down() {
     let oarlock = oarlock_test_cluster::Oarlock::new(&cluster.endpoints());
     let folder = cluster.directory().join("till").display().to_string();
     let run_until = |cluster: &Cluster, article: &[&str], words: &str| {
-        let deadline = Instant::now() + PATIENCE;
-        while !succeeds(cluster, "till", &[&[folder.as_str()], article].concat()).contains(words) {
-            assert!(Instant::now() < deadline, "the till never said {words:?}");
-        }
+        let arguments = [&[folder.as_str()], article].concat();
+        eventually_blocking(words, || succeeds(cluster, "till", &arguments).contains(words));
     };
     oarlock.text(&["put", "/menu/tea", "250"]);
     run_until(&cluster, &["tea"], "sale 1: tea for 250");
@@ -83,14 +81,12 @@ impl Writer {
 
     /// Waits for a line that contains these words.
     fn says(&self, words: &str) -> String {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let line = self.lines.recv_timeout(left).unwrap_or_else(|_| panic!("it never said {words:?}"));
-            if line.contains(words) {
-                return line;
-            }
-        }
+        let mut found = None;
+        eventually_blocking(words, || {
+            found = self.lines.try_iter().find(|line| line.contains(words));
+            found.is_some()
+        });
+        found.expect("the wait has ended")
     }
 
     fn signal(&self, signal: Signal) {
@@ -135,9 +131,8 @@ async fn a_writer_that_slept_is_refused_by_table_and_log() {
     assert!(refused.contains("is stale"), "{refused}");
     let refused = sleeper.says("refused by the log");
     assert!(refused.contains("token"), "{refused}");
-    successor.says("wrote a row");
+    eventually_blocking("the successor goes on", || rows(&database).len() > written);
     let rows = rows(&database);
-    assert!(rows.len() > written, "the successor goes on");
     assert!(rows.windows(2).all(|pair| pair[0].1 <= pair[1].1), "tokens only rise: {rows:?}");
     let after = rows.iter().skip_while(|(writer, _)| writer == "sleeper");
     assert!(after.clone().count() > 0 && after.clone().all(|(writer, _)| writer == "successor"), "{rows:?}");

@@ -110,6 +110,7 @@ async fn no_request_fails_while_instances_come_and_go_and_members_are_killed() {
     let (keep_asking, asking) = channel::<()>();
     let visitor = std::thread::spawn(move || {
         let mut responses = Vec::new();
+        // Not a timeout: this is the pause between two requests.
         while asking.recv_timeout(Duration::from_millis(5)) == Err(RecvTimeoutError::Timeout) {
             responses.push(get(port, "/"));
         }

@@ -1,8 +1,9 @@
 //! Tests that the result of a run is true: it belongs to this file, its effects are there, and it names what went wrong.
 
-use super::{CONDITION, RunbookDirectory, killed, status, unchecked_step};
+use super::{CONDITION, RunbookDirectory, ended, killed, status, unchecked_step};
 use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, Oarlock, TwoSites};
 use serde_json::{Value, json};
+use std::io::{BufRead, BufReader};
 
 pub(super) const PROMOTE: &str =
     "[[step]]\nname = 'promote'\ncheck = 'test -e promoted'\nrun = 'touch promoted'\n";
@@ -218,12 +219,18 @@ async fn names_are_put_on_hold_before_the_pause_of_a_failover_ends() {
         at_b.text(&["put", "--covered", &format!("/oarlock/services/orders/{target}"), &record]);
     }
     let directory = RunbookDirectory::new(
-        "[[step]]\nsite = 'failover b'\npause = '5s'\n\
+        "[[step]]\nsite = 'failover b'\npause = '1h'\n\
          [[step]]\nnames = { orders = 'hold-b' }\n[[step]]\nnames = { orders = 'b' }\n",
     );
     sites.kill("a");
-    let progress = directory.run(&at_b, 0, &["--timeout", "60s"]).err;
-    let (before, after) = progress.split_once("waiting for the end").expect("the pause has lasted");
-    assert!(before.contains("step 2 of 3") && !before.contains("step 3"), "{progress}");
-    assert!(after.contains("step 3 of 3") && !after.contains("step 2"), "{progress}");
+    let mut runner = directory.start(&at_b, &["--timeout", "60s"]);
+    let mut progress =
+        BufReader::new(runner.stderr.take().expect("it is a pipe")).lines().map_while(Result::ok);
+    let before: String = progress.by_ref().take_while(|line| !line.contains("waiting for the end")).collect();
+    assert!(before.contains("step 2 of 3") && !before.contains("step 3"), "{before}");
+
+    at_b.text(&["site", "resume"]);
+    let after: String = progress.collect();
+    assert!(after.contains("step 3 of 3") && !after.contains("step 2"), "{after}");
+    assert_eq!(ended(runner).code, 0, "{after}");
 }

@@ -5,7 +5,7 @@ use super::{CONDITION, RunbookDirectory, states, status, unchecked_step};
 use oarlock_test_cluster::{Oarlock, binary};
 use serde_json::json;
 
-const POINT_AT_B: &str = "[[step]]\nnames = { orders = 'b' }\ntimeout = '2s'\n";
+const POINT_AT_B: &str = "[[step]]\nnames = { orders = 'b' }\n";
 
 fn oarlock_step(arguments: &str) -> String {
     format!("[[step]]\nrun = '{} {arguments}'\n", binary("oarlock").display())
@@ -50,7 +50,9 @@ async fn a_run_is_done_only_while_its_name_has_a_usable_instance() {
     register(&oarlock, "b", "critical", "dead");
     let hold = "[[step]]\nnames = { orders = 'hold' }\n";
     oarlock.text(&["name", "point", "orders", "hold"]);
-    let directory = RunbookDirectory::new(&format!("{hold}{POINT_AT_B}{}", unchecked_step("last")));
+    // The step waits for a healthy instance until its timeout.
+    let directory =
+        RunbookDirectory::new(&format!("{hold}{POINT_AT_B}timeout = '2s'\n{}", unchecked_step("last")));
     let failure = directory.run(&oarlock, CONDITION, &[]);
     assert!(failure.err.contains("orders has no usable instance") && failure.out.is_empty(), "{failure:?}");
     assert_eq!(states(&oarlock), "failed: skipped failed done");

@@ -8,14 +8,13 @@ use oarlock_node::storage::BaseStore;
 use oarlock_node::storage::rocks::{RocksBase, RocksOptions};
 use oarlock_state::digest::DigestSum;
 use oarlock_state::{Machine, MemoryView, Mutation, keys};
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, wait_for_value};
 use oarlock_tests::{put, read};
 use oarlock_types::command::{KvOp, KvPut, KvTxn};
 use oarlock_types::limits::DIGEST_EVERY;
 use oarlock_types::{Caller, Command, EntryBody, EntryStamp, Index, LogEntry, Proposal, ProposalId, Term};
 use std::ops::Range;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 const KEY: &str = "/k";
 
@@ -71,13 +70,9 @@ async fn assert_only_first_is_rebuilt(cluster: &Cluster) {
 /// Waits until the members at these positions have a new state, and checks that all members have this value of the key.
 /// Those members must have kept their old state, and no other one may have lost its own.
 async fn assert_rebuilt(cluster: &Cluster, rebuilt: Range<usize>, value: Option<&'static str>) {
-    let deadline = Instant::now() + PATIENCE;
     for member in &cluster.members[rebuilt.clone()] {
-        while !member.log().contains("the state was replaced") {
-            assert!(Instant::now() < deadline, "it did not notice: {}", member.log());
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        assert!(member.is_running(), "the same process goes on");
+        member.wait_for_log("the state was replaced").await;
+        assert!(!member.has_exited(), "the same process goes on");
     }
     cluster.wait_ready().await;
     cluster.wait_equal_digests().await;
@@ -119,17 +114,12 @@ async fn a_wrong_leader_and_a_healthy_member_refuse_clients_until_the_third_deci
     diverge(&cluster.members[0].options.data_dir);
     cluster.members[..2].iter_mut().for_each(MemberProcess::start);
     let oarlock = Oarlock::new(&cluster.endpoints()[..2]);
-    let deadline = Instant::now() + PATIENCE;
-    while !oarlock.run(&["doctor"]).out.contains("damaged-data") {
-        assert!(Instant::now() < deadline, "{:?}", oarlock.run(&["doctor"]));
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    wait_for_value(async || oarlock.run(&["doctor"]), |doctor| doctor.out.contains("damaged-data")).await;
     for arguments in [&["get", KEY][..], &["get", KEY, "--serializable"], &["put", "/other", "2"]] {
         // On a busy machine, the last attempt of a call may get no answer in time.
-        let mut results = (0..5).map(|_| oarlock.run(&[&["--timeout", "3s"], arguments].concat()));
-        let refusal = results
-            .find(|result| result.code != 7 && !result.err.contains("no answer in time"))
-            .expect("an answer");
+        let run = async || oarlock.run(&[&["--timeout", "3s"], arguments].concat());
+        let refusal =
+            wait_for_value(run, |ran| ran.code != 7 && !ran.err.contains("no answer in time")).await;
         assert!(refusal.code == 6 && refusal.err.contains("differs from another member"), "{refusal:?}");
     }
     cluster.members[2].start();
@@ -143,10 +133,8 @@ async fn of_two_voters_that_differ_the_operator_removes_the_wrong_one() {
     diverge(&cluster.members[0].options.data_dir);
     cluster.members[0].start();
     let oarlock = Oarlock::new(&cluster.endpoints());
-    let deadline = Instant::now() + PATIENCE;
-    while !cluster.members.iter().all(|member| member.log().contains("no majority decides")) {
-        assert!(Instant::now() < deadline, "{:?}", oarlock.run(&["doctor"]));
-        tokio::time::sleep(Duration::from_millis(100)).await;
+    for member in &cluster.members {
+        member.wait_for_log("no majority decides").await;
     }
     oarlock.text(&["member", "remove", cluster.members[0].name()]);
     let oarlock = Oarlock::new(&cluster.endpoints()[1..]);

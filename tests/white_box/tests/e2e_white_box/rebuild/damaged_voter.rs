@@ -21,8 +21,11 @@ async fn the_following_site_keeps_its_state_when_the_only_voter_finds_its_own_da
     .await;
     // Nothing must happen, so there is no condition to wait for. A busy machine cannot make this fail.
     tokio::time::sleep(TWO_COMPARISONS).await;
-    let healthy = &sites.members("b")[0];
+    let healthy = &mut sites.members("b")[0];
+    assert!(read(healthy, KEY).await.ok().flatten().is_none(), "it serves the wrong record");
+
+    // The log is complete only after the stop.
+    assert!(healthy.stop().await, "it stops when asked to");
     let rebuilds = healthy.log().matches("this member's state is damaged").count();
     assert_eq!(rebuilds, 0, "the healthy member was rebuilt; {}", healthy.last_words());
-    assert!(read(healthy, KEY).await.ok().flatten().is_none(), "it serves the wrong record");
 }
