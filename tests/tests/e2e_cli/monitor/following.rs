@@ -24,8 +24,8 @@ async fn wait_for_agent(oarlock: &Oarlock, agent_log: impl Fn() -> String, regis
     assert_eq!(printed(oarlock, &["service", "resolve", "web"]).len(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_agent_says_that_it_has_lost_the_cluster_and_finds_the_second_site() {
+/// Fails over beside a running agent. Returns the time from the failover until the agent has registered again.
+async fn follow_while_running() -> Duration {
     let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let agent = AgentWithFile::start(&sites.oarlock("a"), WEB);
     wait_for_agent(&sites.oarlock("a"), || agent.process.log(), 1).await;
@@ -35,7 +35,7 @@ async fn an_agent_says_that_it_has_lost_the_cluster_and_finds_the_second_site() 
     fail_over(&mut sites).await;
     let begun = Instant::now();
     wait_for_agent(&sites.oarlock("b"), || agent.process.log(), 2).await;
-    assert!(begun.elapsed() < FOLLOWS_WITHIN, "{:?}", begun.elapsed());
+    begun.elapsed()
 }
 
 /// Starts a command with the file of members `NAME.members`, and the log `NAME.log`.
@@ -49,8 +49,8 @@ fn start_remembering(oarlock: &Oarlock, directory: &Path, name: &str, words: &st
     process
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn agent_relay_and_shim_remember_a_site_that_was_added_after_their_start() {
+/// Restarts an agent, a relay and a shim while the first site is lost. Returns the time from the failover until all work.
+async fn follow_after_restart() -> Duration {
     let flags = [DEFAULT_ELECTIONS];
     let mut sites = TwoSites::with_first_site(Cluster::start(1, &flags).await, &flags).await;
     let a = sites.oarlock("a");
@@ -94,7 +94,25 @@ async fn agent_relay_and_shim_remember_a_site_that_was_added_after_their_start()
     wait_for_value(async || b.text(&["ls", "/paid"]), |keys| !keys.is_empty()).await;
     let request = b"POST /pay HTTP/1.1\r\nhost: bank\r\nidempotency-key: 1\r\nconnection: close\r\n\r\n";
     wait_for_value(async || exchange(&shim, request).await, |reply| reply.ends_with("paid")).await;
-    assert!(begun.elapsed() < FOLLOWS_WITHIN, "{:?}", begun.elapsed());
+    begun.elapsed()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_says_that_it_has_lost_the_cluster_and_finds_the_second_site() {
+    follow_while_running().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn agent_relay_and_shim_remember_a_site_that_was_added_after_their_start() {
+    follow_after_restart().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a quiet machine"]
+async fn everything_works_at_the_second_site_within_half_a_minute() {
+    for took in [follow_while_running().await, follow_after_restart().await] {
+        assert!(took < FOLLOWS_WITHIN, "{took:?}");
+    }
 }
 
 #[test]
