@@ -18,6 +18,8 @@ use tonic::{Request, Status};
 
 /// Session timeout. It is longer than any interruption that tests cause.
 const SESSION: Duration = Duration::from_secs(120);
+/// Time after which a client leaves a member that has not answered. It is the default of `oarlock --timeout`.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause of a client between two operations, so that the members have time for other work.
 const PAUSE: Duration = Duration::from_millis(4);
 /// Number of clients of each kind.
@@ -159,6 +161,7 @@ async fn value(client: &Client, key: &str) -> String {
 /// Adds to the client's own counter until the test ends, exactly once each time. Returns the number of additions.
 async fn add(shared: Arc<Shared>, endpoints: ClusterEndpoints, number: usize) -> i64 {
     let mut writer = Writer::open(endpoints, number, SESSION.as_millis() as u64).await;
+    writer.attempt_timeout = ATTEMPT_TIMEOUT;
     let (key, mut acknowledged) = (counter(number), 0);
     loop {
         let (value, sent) = writer.add_one(&key, PATIENCE).await.expect("a write succeeds in time");
@@ -210,7 +213,7 @@ async fn put_once(
     }
     let put = PutRequest { key: key.to_owned().into(), value: key.to_owned().into(), ..Default::default() };
     let mut request = Request::new(put);
-    request.set_timeout(Duration::from_secs(3));
+    request.set_timeout(ATTEMPT_TIMEOUT);
     let connected = client.as_mut().expect("it was just connected");
     connected.put(request).await.map(drop)
 }

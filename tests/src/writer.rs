@@ -18,13 +18,21 @@ pub struct Writer {
     /// Id of the session.
     pub session: u64,
     sequence: u64,
+    /// Time after which the writer gives up on a member, and sends its request to the next one.
+    pub(crate) attempt_timeout: Duration,
 }
 
 impl Writer {
     /// Opens a session at the first endpoint that answers, starting with endpoint number `first`.
     pub async fn open(endpoints: impl Into<ClusterEndpoints>, first: usize, timeout_ms: u64) -> Self {
-        let mut writer =
-            Self { endpoints: endpoints.into(), at: first, channel: None, session: 0, sequence: 0 };
+        let mut writer = Self {
+            endpoints: endpoints.into(),
+            at: first,
+            channel: None,
+            session: 0,
+            sequence: 0,
+            attempt_timeout: Duration::from_secs(2),
+        };
         let deadline = Instant::now() + PATIENCE;
         while writer.session == 0 {
             assert!(Instant::now() < deadline, "no session could be opened in time");
@@ -66,14 +74,16 @@ impl Writer {
         let txn = v1::Txn { then: vec![v1::Op { op: Some(Op::Update(update)) }], ..Default::default() };
         let request =
             v1::RequestId { session: self.session, sequence: self.sequence, acked_up_to: self.sequence - 1 };
-        let options = v1::WriteOptions { request: Some(request), timeout_ms: 2_000, ..Default::default() };
+        let timeout_ms = self.attempt_timeout.as_millis().try_into().expect("it is some seconds");
+        let options = v1::WriteOptions { request: Some(request), timeout_ms, ..Default::default() };
         v1::TxnRequest { txn: Some(txn), options: Some(options), ..Default::default() }
     }
 
     async fn attempt(&mut self, request: v1::TxnRequest) -> Result<v1::TxnResponse, Status> {
         let channel = self.connect().await?;
         let mut call = tonic::Request::new(request);
-        call.set_timeout(Duration::from_secs(3));
+        // A member that runs reports its timeout first.
+        call.set_timeout(self.attempt_timeout + Duration::from_secs(1));
         KvClient::new(channel).txn(call).await.map(tonic::Response::into_inner)
     }
 
