@@ -213,9 +213,9 @@ class AddressTest(unittest.TestCase):
             client.put(self.id(), "")
 
 
-@unittest.skipUnless("OARLOCK_PREVIOUS" in os.environ, "OARLOCK_PREVIOUS names the oarlockd of release 0.4")
+@unittest.skipUnless("OARLOCK_PREVIOUS" in os.environ, "OARLOCK_PREVIOUS names the oarlockd of the previous release")
 class PreviousReleaseTest(unittest.TestCase):
-    def test_member_without_identify_is_used(self) -> None:
+    def test_member_of_the_previous_release_is_used(self) -> None:
         cluster = LocalCluster(PROGRAMS, 1)
         member = cluster.members["n1"]
         member.command = [Path(os.environ["OARLOCK_PREVIOUS"])]

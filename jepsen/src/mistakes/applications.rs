@@ -150,9 +150,7 @@ impl MistakeSequence {
         }
         let voters = self.machines.endpoints(&self.model.healthy_voters());
         let is_reachable = voters.iter().any(|voter| self.applications.endpoints.contains(voter));
-        // Data of the previous release has no lineage, and a recovery need not raise its revision.
-        let may_be_lost = self.applications.had_recovery && self.model.began_with_old_members;
-        let stays = is_reachable && !may_be_lost && self.judge_applications().await;
+        let stays = is_reachable && self.judge_applications().await;
 
         // The rehearsal's address is listed by mistake, as long as most endpoints are right.
         let mut servers = self.model.intact();

@@ -38,8 +38,6 @@ pub(super) struct OpenSlip {
     pub(super) copied: Vec<usize>,
     /// Members that were down or isolated at the slip.
     unaware: Vec<usize>,
-    /// True if the cluster had a member of the previous release at the slip.
-    met_old_release: bool,
     copy_may_count_as_move: bool,
 }
 
@@ -60,8 +58,6 @@ pub(super) struct ClusterModel {
     pub(super) isolated: Option<usize>,
     pub(super) slip: Option<OpenSlip>,
     has_backup: bool,
-    /// True if directories and backups may be at the previous release's level.
-    pub(super) began_with_old_members: bool,
     began_with_two_sites: bool,
     has_dropped_flags: bool,
     /// The member that knows of the last recovery, at an address that all abandoned members call.
@@ -70,11 +66,7 @@ pub(super) struct ClusterModel {
 
 impl ClusterModel {
     pub(super) fn new(setup: ClusterSetup) -> Self {
-        let mut model = Self {
-            began_with_old_members: setup.old_members > 0,
-            began_with_two_sites: setup.has_second_site,
-            ..Self::default()
-        };
+        let mut model = Self { began_with_two_sites: setup.has_second_site, ..Self::default() };
         let count = setup.voters + usize::from(setup.has_second_site);
         for (number, member) in model.members.iter_mut().enumerate().take(count) {
             member.state = ModelMemberState::Running;
@@ -140,13 +132,9 @@ impl ClusterModel {
         self.witness.is_some_and(|witness| self.healthy().contains(&witness))
     }
 
-    fn has_old_member(&self) -> bool {
-        self.joined().into_iter().any(|member| self.members[member].is_old)
-    }
-
     /// Returns whether a recovery may skip timelines, of which older data does not know.
     pub(super) fn may_skip_timelines(&self) -> bool {
-        self.began_with_old_members || self.began_with_two_sites
+        self.began_with_two_sites
     }
 
     /// Returns the state after a step, or `None` if the step is impossible or would be a second mistake.
@@ -182,7 +170,7 @@ impl ClusterModel {
         match kind {
             Restore | Rehearse => self.has_backup,
             Force | ForceTemplate => self.voters().len() > 1,
-            ForceInOutage => self.isolated.is_none() && !self.has_old_member(),
+            ForceInOutage => self.isolated.is_none(),
             Failover => {
                 let site = self.following_site();
                 let is_ready = !site.is_empty() && site.iter().all(|member| self.healthy().contains(member));
@@ -320,8 +308,7 @@ impl ClusterModel {
         };
         let mut unaware = self.in_state(&[ModelMemberState::Down, ModelMemberState::Announced]);
         unaware.extend(self.isolated);
-        let met_old_release = self.has_old_member();
-        self.slip = Some(OpenSlip { step, copied, unaware, met_old_release, copy_may_count_as_move: false });
+        self.slip = Some(OpenSlip { step, copied, unaware, copy_may_count_as_move: false });
     }
 
     /// Notes if a member gets its first call from a copy while the original is not at its known address.
@@ -347,23 +334,8 @@ impl ClusterModel {
     /// Returns the stated limit that allows a violation in this state.
     pub(super) fn excuse(&self, violation: &SequenceViolation) -> Option<StatedLimit> {
         use ViolationKind::*;
-        let is_old = violation.member.is_some_and(|member| self.members[member].is_old);
-        // Even without a slip, the previous release ignores members whose addition it has missed, and records no
-        // move of a lone member.
-        if is_old && matches!(violation.kind, MemberLeftOut | MoveNotRecorded) {
-            return Some(StatedLimit::PreviousRelease);
-        }
-
-        // Data of the previous release gets no pause, and its program cannot be told where a forced recovery begins.
-        if (violation.kind == HoldsOverlapAcrossRecovery && self.began_with_old_members)
-            || (violation.kind == TokenFallsAcrossRecovery && self.has_old_member())
-        {
-            return Some(StatedLimit::PreviousRelease);
-        }
-
         let slip = self.slip.as_ref()?;
         let is_isolated = self.isolated.is_some() && violation.member == self.isolated;
-        let is_copied = violation.member.is_some_and(|member| slip.copied.contains(&member));
 
         match (violation.kind, slip.step.kind) {
             (WrongClusterServes, _) if slip.has_split() => Some(StatedLimit::ForcedBesideMajority),
@@ -376,20 +348,6 @@ impl ClusterModel {
                 if slip.copy_may_count_as_move =>
             {
                 Some(StatedLimit::CopyCountsAsMove)
-            }
-            (IntactMemberExits | WrongClusterServes | AdviceMissing | ForeignWrite | BackupDamaged, _)
-                if is_old =>
-            {
-                Some(StatedLimit::PreviousRelease)
-            }
-            // A leader of the previous release sends its damaged snapshot again and again.
-            (MemberLeftOut, StepKind::Flip) if self.members[slip.step.member].is_old => {
-                Some(StatedLimit::PreviousRelease)
-            }
-            // A leader of the previous release takes every copy for a move.
-            (MemberLeftOut, _) if slip.met_old_release && is_copied => Some(StatedLimit::PreviousRelease),
-            (DoctorMissesSlip, _) | (WrongClusterServes, StepKind::Empty) if slip.met_old_release => {
-                Some(StatedLimit::PreviousRelease)
             }
             _ => None,
         }

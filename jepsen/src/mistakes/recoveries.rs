@@ -121,9 +121,7 @@ impl MistakeSequence {
             self.seen_keys[member] = self.former_keys[member].clone();
         }
         self.abandon_history(self.seen_keys[member].clone())?;
-        if !self.machines.settings[member].is_old {
-            self.machines.settings[member].recovery = self.recovery_flags("--recover-");
-        }
+        self.machines.settings[member].recovery = self.recovery_flags("--recover-");
         self.clients.record().origin += 1;
 
         self.start_forced(member).await?;

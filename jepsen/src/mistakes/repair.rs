@@ -108,7 +108,7 @@ impl MistakeSequence {
 
     /// Makes a member read its flipped bit. If it then refuses a backup, it must repair itself from the others.
     async fn check_rebuild(&mut self, member: usize) {
-        if self.save_from_damaged(member) || self.before.members[member].is_old {
+        if self.save_from_damaged(member) {
             return;
         }
         let file = format!("rebuilt-backup-{}", self.step_number);

@@ -89,11 +89,7 @@ fn limits_excuse_only_their_own_cases() {
         ("kill n1; twin n2; kill n2; start n1", MemberLeftOut, Some(CopyCountsAsMove)),
         ("kill n1; twin n2; start n1; kill n2", MemberLeftOut, None),
         ("save; restore", HoldsOverlapAcrossRecovery, None),
-        ("old-members 1; save; restore", HoldsOverlapAcrossRecovery, Some(PreviousRelease)),
-        ("old-members 1; force n1", TokenFallsAcrossRecovery, Some(PreviousRelease)),
-        ("old-members 1; force n2", TokenFallsAcrossRecovery, None),
-        ("old-members 1; copy", IntactMemberExits, Some(PreviousRelease)),
-        ("old-members 2; upgrade n1; copy", IntactMemberExits, None),
+        ("old-members 1; copy", IntactMemberExits, None),
     ] {
         let model = model_after(&parse(text)).expect("the script is possible");
         assert_eq!(model.excuse(&kind.at(0, "")), expected, "{text}");

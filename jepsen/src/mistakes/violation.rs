@@ -106,8 +106,6 @@ pub(super) enum StatedLimit {
     ForcedBesideMajority,
     /// During an outage, an application follows another cluster at one of its given endpoints, and says so.
     FollowedDuringOutage,
-    /// Members of the previous release lack the protections.
-    PreviousRelease,
 }
 
 /// Result of one script.

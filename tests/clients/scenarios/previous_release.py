@@ -1,4 +1,4 @@
-"""Clients work with members of the previous release, which know neither `Identify` nor a lineage."""
+"""Clients work with members of the previous release."""
 
 from suite.catalog import Sharing, scenario
 from suite.neighborhoods import PreviousRelease, PreviousReleaseWithNeighbor, PreviousReleaseWithPasswords
@@ -22,8 +22,7 @@ async def every_feature_works_with_a_password(play: Play) -> None:
 
 @scenario(PreviousReleaseWithNeighbor, is_slow=True)
 async def other_cluster_is_followed_only_at_a_given_endpoint(play: Play) -> None:
-    # Without lineages, a client cannot tell these two apart.
-    play.allowed_changes = {"recovery", "replacement"}
+    play.allowed_changes = {"replacement"}
     cluster = play.cluster_as(PreviousReleaseWithNeighbor)
     a = await play.actor("a", discover=True)
     await until_discovered(a)
@@ -53,7 +52,7 @@ async def upgrade_and_restart_are_no_change_of_the_cluster(play: Play) -> None:
     a = await play.actor("a")
     await a.lock("first").returns()
     await open_watch(play, a)
-    # The cluster gets its lineage after the first restart, and must show it again after the second.
+    # The release level rises after the first restart, and is read from the disk after the second.
     for event in ("is upgraded", "restarts"):
         await play.together(event, restart)
         await a.put("/watched", event, guard="first").returns()

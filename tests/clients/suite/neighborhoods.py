@@ -103,9 +103,9 @@ class PreviousRelease(Cluster):
 
 
 class PreviousReleaseWithPasswords(PreviousRelease):
-    """Such a member tells nothing about its cluster before the login."""
+    """One member of the previous release, which requires a login."""
 
-    fixed_place = "its member cannot say which cluster it is"
+    fixed_place = "the login does not depend on the place"
 
     def start(self) -> None:
         super().start()

@@ -1,7 +1,7 @@
 //! Tests that a flipped bit stays on its disk: it reaches no other member, no backup and no client.
 
 use crate::accidents::at;
-use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, Oarlock, eventually, wait_for_value};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually, wait_for_value};
 use oarlock_tests::{put, read};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -280,24 +280,6 @@ async fn a_leader_sends_a_snapshot_in_place_of_a_damaged_entry() {
         "{}",
         cluster.members[leader].last_words()
     );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the previous release"]
-async fn a_damaged_snapshot_of_the_previous_release_is_refused() {
-    let mut cluster = Cluster::start_with(&previous(), 1, &FLAGS).await;
-    write(&cluster.members[0], KEYS).await;
-    at(&cluster.members[0]).retry(&["put", &format!("/d/{KEYS}"), "later"]).await;
-    fill(&cluster).await;
-    damage_value(&cluster.members[0], "state", KEYS);
-    forget_snapshots(&cluster.members[0]);
-
-    let new = cluster.admit("n2").await;
-    let new = &mut cluster.members[new];
-    new.options.program = None;
-    new.start();
-    new.wait_for_log("its source has given tables that cannot be read").await;
-    assert!(!new.log().contains("installing a snapshot"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -131,19 +131,16 @@ async fn a_second_member_with_the_flag_waits_and_can_join_the_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the previous release"]
 async fn a_stop_of_release_0_4_can_be_undone() {
-    let mut cluster = Cluster::start_with(&oarlock_test_cluster::previous(), 3, &[]).await;
-    at(&cluster.members[0]).retry(&["put", "/k", "kept"]).await;
-    cluster.members.iter_mut().for_each(MemberProcess::kill);
-    force(&mut cluster.members[2]).await;
+    // Beginning of the note that a member of release 0.4 left when it heard of a forced member.
+    const NOTE: &str = "another member has gone on as a new cluster, with --force-new-cluster\n\
+        This data directory may have writes that the new cluster lacks. Move it away\n";
+    let mut cluster = recover().await;
 
     for member in &mut cluster.members[..2] {
-        for program in [member.options.program.clone(), None] {
-            member.options.program = program;
-            member.start();
-            assert_eq!(member.wait_exit().await, Some(4), "{}", member.last_words());
-        }
+        std::fs::write(member.options.data_dir.join("member/stopped"), NOTE).expect("it can be written");
+        member.start();
+        assert_eq!(member.wait_exit().await, Some(4), "{}", member.last_words());
         at(member).text(&advised(&member.log(), "overrule"));
         member.start();
     }

@@ -54,8 +54,6 @@ async fn every_operators_command_works_with_tls_and_users_while_the_level_is_hel
     assert!(held["level"] == PREVIOUS_LEVEL && held["program_level"] == LEVEL, "{held}");
     operator.run("upgrade resume");
     operator.wait_for_json("upgrade", |upgrade| upgrade["level"] == LEVEL).await;
-    operator.run_all(&["etcd freeze --oarlock", "etcd freeze --oarlock --undo"]);
-    operator.run_all(&["zookeeper freeze", "zookeeper freeze --undo"]);
 
     assert_all_commands_were_run(&operator.history);
 }

@@ -199,6 +199,35 @@ fn a_part_that_changed_between_two_runs_is_fetched_again() {
     receiver.finish().expect("finish");
 }
 
+/// The sender has not noticed the damage, so the checksums of the transfer are right.
+#[test]
+fn a_damaged_table_is_refused() {
+    let sender = MemberDirectory::with_state(9);
+    let mut manifest = sender.take(9);
+    let reader = sender.snapshots.reader(9).expect("reader");
+    let mut contents: Vec<Vec<u8>> = vec![Vec::new(); manifest.files.len()];
+    for ((file, content), number) in manifest.files.iter_mut().zip(&mut contents).zip(0..) {
+        while (content.len() as u64) < file.size {
+            let position = Position { file: number, offset: content.len() as u64 };
+            content.extend_from_slice(&reader.chunk(position, 100_000).expect("read").data);
+        }
+        if file.name.ends_with(".sst") {
+            let middle = content.len() / 2;
+            content[middle] ^= 1;
+            file.crc = crc32fast::hash(content);
+        }
+    }
+
+    let target = MemberDirectory::new();
+    let mut receiver = target.snapshots.begin(manifest).expect("begin");
+    for chunk in contents.iter().flat_map(|content| content.chunks(100_000)) {
+        let position = receiver.position().expect("a part is missing");
+        receiver.write_chunk(position, chunk, crc32fast::hash(chunk)).expect("write");
+    }
+    let error = receiver.finish().expect_err("the table is damaged");
+    assert!(error.to_string().contains("tables that cannot be read"), "{error}");
+}
+
 #[test]
 fn a_peer_that_sends_nonsense_is_refused() {
     let (sender, target) = (MemberDirectory::with_state(9), MemberDirectory::new());

@@ -5,8 +5,6 @@ use std::process::Command;
 
 /// Exit code of a comparison that finds differences.
 const DIFFERENT: i32 = 4;
-/// Exit code of a command that the state of the cluster does not allow.
-const CONDITION_FAILED: i32 = 4;
 
 pub async fn inspect(operator: &mut HeldLevelOperator) {
     operator.run_all(&["status", "upgrade hold", "monitor status"]);
@@ -56,12 +54,12 @@ pub async fn back_up(operator: &mut HeldLevelOperator) {
     operator.run_all(&["archive check archive --deep", "compact"]);
 }
 
-/// Exports the backup. A freeze is refused, because it would not stop all writes at this level.
+/// Exports the backup, and freezes and thaws the cluster.
 pub fn export_for_other_servers(operator: &mut HeldLevelOperator) {
     operator.run("etcd export backup.oar --to etcd.db --drop-unsupported");
-    operator.run_expecting(CONDITION_FAILED, "etcd freeze --oarlock");
+    operator.run_all(&["etcd freeze --oarlock", "etcd freeze --oarlock --undo"]);
     operator.run("zookeeper export backup.oar --to zookeeper-back --drop-unsupported");
-    operator.run_expecting(CONDITION_FAILED, "zookeeper freeze");
+    operator.run_all(&["zookeeper freeze", "zookeeper freeze --undo"]);
 }
 
 /// Compares the cluster with an ensemble that was never imported.
