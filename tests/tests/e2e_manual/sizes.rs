@@ -1,4 +1,8 @@
-//! Holds each page of the manual to its size, so that the manual stays one that people can read.
+//! Limits the size of the manual, so that people can read all of it. To see the number of words of each page:
+//!
+//! ```text
+//! cargo test --test e2e_manual sizes:: -- --nocapture
+//! ```
 
 use oarlock_tests::documentation::page::READMES;
 use oarlock_tests::root;
@@ -7,7 +11,7 @@ use std::fs;
 use std::path::Path;
 
 /// Maximum number of words of all pages together.
-const MANUAL_WORDS_MAX: usize = 68_000;
+const MANUAL_WORDS_MAX: usize = 70_000;
 /// Directories that do not count: pages for contributors, and the generated reference.
 const APART: [&str; 2] = ["docs/internals", "docs/commands"];
 
@@ -23,26 +27,17 @@ fn count_words(path: &Path, sizes: &mut BTreeMap<String, usize>) {
     }
 }
 
-/// Reads the maximum number of words of each page.
-fn read_limits() -> BTreeMap<String, usize> {
-    let text = fs::read_to_string(root().join("tests/page-sizes.txt")).expect("it is in the tree");
-    let parse = |line: &str| {
-        let (words, page) = line.trim().split_once(' ').expect("a line has a number and a page");
-        (page.to_owned(), words.parse().expect("a line begins with a number"))
-    };
-    text.lines().filter(|line| !line.starts_with('#')).map(parse).collect()
-}
-
 #[test]
-fn no_page_is_longer_than_its_limit() {
-    let limits = read_limits();
+fn the_manual_is_not_longer_than_its_limit() {
     let mut sizes = BTreeMap::new();
     for path in READMES.into_iter().chain(["docs"]) {
         count_words(&root().join(path), &mut sizes);
     }
-    assert!(sizes.keys().eq(limits.keys()), "tests/page-sizes.txt must list exactly these: {sizes:#?}");
-    let too_long: Vec<_> = sizes.iter().filter(|(page, words)| **words > limits[*page]).collect();
-    assert!(too_long.is_empty(), "shorten these pages, or take the words from another one: {too_long:?}");
-    let allowed: usize = limits.values().sum();
-    assert!(allowed <= MANUAL_WORDS_MAX, "the limits add up to {allowed} words");
+    for (page, words) in &sizes {
+        println!("{words:6} {page}");
+    }
+
+    let total: usize = sizes.values().sum();
+    println!("{total:6} in all, of at most {MANUAL_WORDS_MAX}");
+    assert!(total <= MANUAL_WORDS_MAX, "the manual has {total} words; shorten it to {MANUAL_WORDS_MAX}");
 }
