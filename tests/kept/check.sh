@@ -44,18 +44,26 @@ digests() { oarlock status --output json | grep -o '"digest":[^,}]*' | sort | un
 one_state() { [[ $(digests) == ' 3 '* ]]; }
 revision_of_put() { oarlock put /after "$1" 2>&1 | grep -o '[0-9]*$'; }
 
+# Waits until members serve. If they do not, each further question would wait in vain, too.
+serves() { # COMMAND...
+  if eventually "$@"; then return; fi
+  same "the members serve" yes no
+  kill_members
+  return 1
+}
+
 check_members() { # FOLDER
   tar -C "$DIR" -xzf "$1/members.tar.gz"
   for n in 1 2 3; do member $n; done
-  within 60 all_ready
+  serves all_ready || return
   same_answers "what they hold" "$1/contents.txt"
   killed "${pids[2]}"
   member 2
   local before
   before=$(revision_of_put 1)
   same "a write goes on, one revision later" "$((before + 1))" "$(revision_of_put 2)"
-  within 60 all_ready
-  same "all members have the same state" yes "$(within 20 one_state && echo yes || digests)"
+  serves all_ready || return
+  same "all members have the same state" yes "$(eventually one_state && echo yes || digests)"
   ask '@ auth/enable {}' >/dev/null
   same "a password" '{"token":"…"}' "$(ask '@ auth/authenticate {"name":"app","password":"app"}')"
   kill_members
@@ -67,7 +75,7 @@ check_saved() { # FOLDER
   "$BIN/oarlock" snapshot restore "$DIR/saved.oar" --data-dir "$DIR/n1" --name n1 \
     --initial-cluster "n1=$(peer 1)" --initial-cluster-token restored >"$DIR/restore.log" 2>&1
   member 1 "n1=$(peer 1)"
-  within 60 ready 1
+  serves ready 1 || return
   same_answers "a saved state, restored" "$1/saved.txt"
   kill_members
 }
@@ -80,7 +88,7 @@ check_archive() { # FILE
   "$BIN/oarlock" snapshot restore "$DIR/archived/archive" --revision "$(cat "$DIR/archived/revision")" \
     --data-dir "$DIR/n1" --name n1 --initial-cluster "n1=$(peer 1)" >"$DIR/restore.log" 2>&1
   member 1 "n1=$(peer 1)"
-  within 60 ready 1
+  serves ready 1 || return
   same_answers "an archive, restored" "$DIR/archived/saved.txt"
   kill_members
 }

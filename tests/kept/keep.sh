@@ -4,6 +4,7 @@
 #                               FOLDER: a new one, such as tests/kept/0.2.0
 # Starts three members, lets clients write every kind of data, notes what the members then answer, and kills
 # them in the middle of further writes. README.md says what is in the folder.
+# Needs PostgreSQL and MariaDB, which `deploy/setup.sh --tests` installs.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 BIN=$(cd "${1:?the folder with oarlockd, oarlock and record-log}" && pwd)
@@ -58,7 +59,7 @@ write_keys() {
 }
 
 write_znodes() {
-  within 60 "$BIN/oarlock" --endpoints http://127.0.0.1:29621 bench fill --api zookeeper --keys 20 --value-size 16 ||
+  eventually "$BIN/oarlock" --endpoints http://127.0.0.1:29621 bench fill --api zookeeper --keys 20 --value-size 16 ||
     fail "no znodes are written"
 }
 
@@ -71,20 +72,20 @@ write_sessions() {
   done
   call lease/revoke '{"ID":"7078"}'
   call kv/put oarlock-session:7077 oarlock-sequence:1 "{\"key\":\"$(base64_of /once)\",\"value\":\"$(base64_of first)\"}"
-  within 20 eval '! oarlock get /lease/7079' || fail "the lease 7079 does not expire"
+  eventually eval '! oarlock get /lease/7079' || fail "the lease 7079 does not expire"
 }
 
 hold_locks() {
   stays lock m --metadata holder
-  within 20 says '"holders":1' lock ls m || fail "nobody holds m"
+  eventually says '"holders":1' lock ls m || fail "nobody holds m"
   stays lock m --metadata waiter
   stays lock doc --read --metadata reader
   stays semaphore three 3 --weight 2 --metadata worker
   stays elect run lead host:1
-  within 20 says '"holders":1' lock ls lead || fail "nobody leads"
+  eventually says '"holders":1' lock ls lead || fail "nobody leads"
   stays elect run lead host:2 --priority 1
-  within 20 says '"waiters":1' lock ls lead || fail "nobody stands behind the leader"
-  within 20 says '"waiters":1' lock ls m || fail "nobody waits for m"
+  eventually says '"waiters":1' lock ls lead || fail "nobody stands behind the leader"
+  eventually says '"waiters":1' lock ls m || fail "nobody waits for m"
 }
 
 balanced() { says '"members":2,"moving":0,"owned":16' pool ls shards && says '"steps":\[\]' pool plan shards; }
@@ -93,7 +94,7 @@ fill_pools() {
   oarlock pool create shards --slots 16 --secondaries 1 >/dev/null
   stays pool join shards --instance one --zone east --address host:1
   stays pool join shards --instance two --zone west --address host:2
-  within 60 balanced || fail "the pool does not come to rest"
+  eventually balanced || fail "the pool does not come to rest"
   oarlock pool create named --lock-delay 2s >/dev/null
   oarlock pool add named x=3 y >/dev/null
   oarlock pool pin named x three >/dev/null
@@ -112,17 +113,17 @@ add_users() {
 run_the_cluster() {
   oarlock member add n4 --peer-urls "$(peer 4)" >/dev/null 2>&1
   member 4 "$three,n4=$(peer 4)" existing
-  within 60 ready 4 || fail "the fourth member does not serve"
-  within 60 says '"kind":"voter","name":"n4"' member ls || fail "the fourth member gets no vote"
+  eventually ready 4 || fail "the fourth member does not serve"
+  eventually says '"kind":"voter","name":"n4"' member ls || fail "the fourth member gets no vote"
   oarlock member remove n4 >/dev/null
-  within 60 eval '! kill -0 "${pids[4]}"' || fail "the removed member does not stop"
+  eventually eval '! kill -0 "${pids[4]}"' || fail "the removed member does not stop"
   unset 'pids[4]'
   call maintenance/alarm '{"action":"ACTIVATE","alarm":"NOSPACE"}'
   call maintenance/alarm '{"action":"DEACTIVATE","alarm":"NOSPACE"}'
   call maintenance/downgrade '{"action":"ENABLE","version":"3.5.0"}'
   call maintenance/downgrade '{"action":"CANCEL"}'
   oarlock move-leader >/dev/null
-  within 20 ready 1
+  eventually ready 1
   oarlock compact $((old - 1)) >/dev/null
 }
 
@@ -139,7 +140,7 @@ start_archiver() {
   "$BIN/oarlock" --endpoints "$endpoints" archive run --to "$DIR/archived/archive" --file-every 1s \
     >>"$DIR/archiver.log" 2>&1 </dev/null &
   archiver=$!
-  within 60 says '"from"' archive status "$DIR/archived/archive" || fail "the archive gets no snapshot"
+  eventually says '"from"' archive status "$DIR/archived/archive" || fail "the archive gets no snapshot"
 }
 
 # Ends the archive after one more write, whose revision has all that was written before.
@@ -147,7 +148,7 @@ stop_archiver() {
   local revision
   revision=$(oarlock put /archived yes | grep -o '[0-9]*$')
   echo "$revision" >"$DIR/archived/revision"
-  within 60 says "\"revision\":$revision," archive status "$DIR/archived/archive" || fail "the archive stays behind"
+  eventually says "\"revision\":$revision," archive status "$DIR/archived/archive" || fail "the archive stays behind"
   kill "$archiver"
   wait "$archiver" || fail "the archiver does not end well"
   archiver=
@@ -208,7 +209,7 @@ END
 write_and_kill() {
   local n writers=()
   for n in 1 2 3 4; do
-    (while oarlock --timeout 2s put "/unsure/$n" "$RANDOM"; do :; done) >/dev/null 2>&1 </dev/null &
+    (while "$BIN/oarlock" --endpoints "$endpoints" --timeout 2s put "/unsure/$n" "$RANDOM"; do :; done) >/dev/null 2>&1 </dev/null &
     writers+=($!)
   done
   for n in $(seq 101 200); do oarlock put "/late/$n" "value $n" >/dev/null; done
@@ -222,9 +223,17 @@ write_and_kill() {
 END
 }
 
+# Keeps or checks the unfinished work of applications.
+for_applications() { # keep or check, FOLDER
+  local database
+  "$here/durable_requests.py" "$1" "$BIN" "$2"
+  "$here/offline_client.py" "$1" "$BIN" "$2"
+  for database in sqlite postgres mariadb; do "$here/outbox.py" "$1" "$BIN" "$2" "$database"; done
+}
+
 wait_for_ports
 for n in 1 2 3; do member $n; done
-within 60 ready 1 || fail "the members do not serve"
+eventually ready 1 || fail "the members do not serve"
 start_archiver
 write_keys
 write_znodes
@@ -236,7 +245,7 @@ add_users
 run_the_cluster
 kill_clients
 # Otherwise they could expire after the answers were noted.
-within 60 eval '! says zookeeper session ls' || fail "the sessions of write_znodes do not expire"
+eventually eval '! says zookeeper session ls' || fail "the sessions of write_znodes do not expire"
 stop_archiver
 mkdir -p "$DIR/new"
 questions | answers >"$DIR/new/contents.txt"
@@ -248,15 +257,17 @@ tar -C "$DIR" --sort=name --owner=0 --group=0 -c n1 n2 n3 | gzip -9n >"$DIR/new/
 rm -rf "$DIR/n1"
 "$BIN/oarlock" snapshot restore "$DIR/saved.oar" --data-dir "$DIR/n1" --name n1 --initial-cluster "n1=$(peer 1)" >"$DIR/restore.log" 2>&1
 member 1 "n1=$(peer 1)"
-within 60 ready 1 || fail "the restored member does not serve"
+eventually ready 1 || fail "the restored member does not serve"
 lasting_questions | answers >"$DIR/new/saved.txt"
 kill_members
 cp "$DIR/new/saved.txt" "$DIR/archived/"
 tar -C "$DIR" --sort=name --owner=0 --group=0 -c archived | gzip -9n >"$DIR/new/archive.tar.gz"
 
 "$BIN/record-log" | gzip -9n >"$DIR/new/log.gz"
+for_applications keep "$DIR/new"
 mkdir -p "$(dirname "$folder")"
 mv "$DIR/new" "$folder"
 echo "kept in $folder:"
 du -ah "$folder"
 "$here/check.sh" "$BIN" "$folder"
+for_applications check "$folder"

@@ -8,8 +8,10 @@ peer() { echo "http://127.0.0.1:2961$1"; }
 three=n1=$(peer 1),n2=$(peer 2),n3=$(peer 3)
 endpoints=$(client 1),$(client 2),$(client 3)
 pids=()
+# Seconds after which a wait counts as a hang.
+patience=120
 
-oarlock() { "$BIN/oarlock" --endpoints "$endpoints" "$@"; }
+oarlock() { "$BIN/oarlock" --endpoints "$endpoints" --timeout "${patience}s" "$@"; }
 
 # member NUMBER [CLUSTER [STATE]]: starts one
 member() {
@@ -36,8 +38,9 @@ within() {
   local end=$((SECONDS + $1)); shift
   until "$@" >/dev/null 2>&1; do [ $SECONDS -lt "$end" ] || return 1; sleep 0.2; done
 }
+eventually() { within "$patience" "$@"; }
 
-ready() { curl -fs -m 2 "$(client "$1")/readyz"; }
+ready() { curl -fs -m "$patience" "$(client "$1")/readyz"; }
 in_use() { (exec 3<>"/dev/tcp/127.0.0.1/2960$1") 2>/dev/null; }
 free() { ! in_use 1 && ! in_use 2 && ! in_use 3; }
 
@@ -59,9 +62,9 @@ number() { printf %b "$(printf '%08x' "$@" | sed 's/../\\x&/g')"; }
 znode() (
   exec 3<>/dev/tcp/127.0.0.1/29621
   number 44 0 0 0 10000 0 0 16 0 0 0 0 >&3
-  timeout 20 head -c 40 <&3 >/dev/null
+  timeout "$patience" head -c 40 <&3 >/dev/null
   { number $((13 + ${#1})) 1 4 ${#1} && printf '%s\0' "$1" && number 8 2 0xfffffff5; } >&3
-  timeout 20 cat <&3 | tail -c +17 | head -c -20 | od -An -v -tx1
+  timeout "$patience" cat <&3 | tail -c +17 | head -c -20 | od -An -v -tx1
 )
 
 # ask QUESTION: what the members say, without what differs from run to run.
@@ -81,7 +84,7 @@ ask() {
     return
   fi
   while [[ $rest == oarlock-* ]]; do metadata+=(-H "Grpc-Metadata-${rest%% *}"); rest=${rest#* }; done
-  rest=$(curl -s -m 20 "${metadata[@]}" "$(client 1)/v3/$path" -d "$rest" |
+  rest=$(curl -s -m "$patience" "${metadata[@]}" "$(client 1)/v3/$path" -d "$rest" |
     sed -E 's/"header":\{[^}]*\},?//; s/"TTL":"[0-9]+",?//; s/"token":"[^"]*"/"token":"…"/')
   # One record a line; what is very long is as well known by its sum.
   if [ ${#rest} -gt 30000 ]; then printf %s "$rest" | sha256sum; else sed 's/},{/},\n{/g' <<<"$rest"; fi
