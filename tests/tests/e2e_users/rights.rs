@@ -1,9 +1,9 @@
 //! Tests the permission for every call, with users who have it and users who have not, and the key that signs tokens.
 //! The processes are real.
 
-use super::scene::{
-    Caller, Door, Operator, Proof, Scene, http, is_refusal, methods, needs_login, path, signed, watch_of,
-};
+mod self_check;
+
+use super::scene::{Answer, Caller, Door, Operator, Proof, Scene, Verdict, methods, path, signed, watch_of};
 use futures::StreamExt;
 use oarlock_client::{Client, Credentials, WatchItem, prefix};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
@@ -31,8 +31,9 @@ enum PermittedCallers {
 use PermittedCallers::{All, Entitled, Signed, Users};
 
 /// Calls of all services, each with its permitted callers and a request for which `app` has no permission. `$K` is the
-/// key `/secret`, `$S` the session of root that owns it, and `$P` the address of the member for its peers. Requests
-/// that would damage the cluster use names that do not exist, or come last.
+/// key `/secret`, `$S` the session of root that owns it, `$X` that session's secret, and `$P` the address of the member
+/// for its peers. Requests that would damage the cluster use names that do not exist, or come last. No request blocks:
+/// the lock is free when root asks for it, and root leads the election before it observes it.
 const CALLS: &[(&str, PermittedCallers, &str)] = &[
     ("oarlock.v1.Kv/Range", Entitled, r#"{"range":{"key":"$K"}}"#),
     ("oarlock.v1.Kv/RangeStream", Entitled, r#"{"range":{"key":"$K"}}"#),
@@ -78,7 +79,7 @@ const CALLS: &[(&str, PermittedCallers, &str)] = &[
     ("oarlock.v1.Locks/List", Entitled, r#"{"prefix":"$K"}"#),
     ("oarlock.v1.Locks/OfSession", Entitled, r#"{"session":"$S"}"#),
     ("oarlock.v1.Locks/Why", Entitled, r#"{"name":"$K"}"#),
-    ("oarlock.v1.Locks/FollowSession", Entitled, r#"{"session":"$S"}"#),
+    ("oarlock.v1.Locks/FollowSession", Entitled, r#"{"session":"$S","secret":"$X"}"#),
     ("oarlock.v1.Pools/Create", Entitled, r#"{"pool":"$K","shards":{"slots":4},"policy":{"moves_max":1}}"#),
     ("oarlock.v1.Pools/SetPolicy", Entitled, r#"{"pool":"$K","policy":{"moves_max":1}}"#),
     ("oarlock.v1.Pools/AddShards", Entitled, r#"{"pool":"$K","shards":[{"shard":"$K","number":1}]}"#),
@@ -252,36 +253,49 @@ const PATHS: &[(&str, &str, PermittedCallers, &str)] = &[
 ];
 
 impl PermittedCallers {
-    /// Returns whether this caller must be refused.
-    fn refuses(self, caller: &Caller) -> bool {
-        match (caller.name, self) {
-            ("root", _) | (_, All) => false,
-            (_, Signed) => !caller.shows_something(),
-            ("app", whom) => whom == Entitled,
-            _ => true,
-        }
+    /// Returns what the member must decide for this caller.
+    fn verdict_for(self, caller: &Caller) -> Verdict {
+        let is_permitted = match (caller.name, self) {
+            ("root", _) | (_, All) => true,
+            (_, Signed) => caller.shows_something(),
+            ("app", whom) => whom == Users,
+            _ => false,
+        };
+        if is_permitted { Verdict::Permitted } else { Verdict::Refused }
     }
+}
+
+/// Makes one of [`CALLS`], and returns the answers that this caller must not get.
+async fn wrong_answers(
+    scene: &Scene,
+    door: Door,
+    caller: &Caller,
+    &(called, whom, json): &(&str, PermittedCallers, &str),
+) -> Vec<Answer> {
+    let peers = format!("{}://127.0.0.1:{}", scene.scheme(), scene.cluster.members[0].options.peer_port);
+    let json = json.replace("$K", "L3NlY3JldA==").replace("$S", &scene.session).replace("$P", &peers);
+    let json = json.replace("$X", &scene.secret);
+    let expected = whom.verdict_for(caller);
+    // `app` is logged in, so that another login would not help it.
+    let must_log_in =
+        expected == Verdict::Refused && caller.name != "app" && called.starts_with("oarlock.v1.");
+
+    let mut answers = scene.ask(door, caller, called, &json).await;
+    answers.retain(|answer| answer.verdict != expected || answer.needs_login() != must_log_in);
+    answers
 }
 
 /// Makes every call through one API with every caller. `proof` is the way in which callers prove their identity.
 async fn walk(door: Door, proof: Proof) {
     let scene = Scene::set(proof).await;
-    let member = &scene.cluster.members[0];
-    let peers = format!("{}://127.0.0.1:{}", scene.scheme(), member.options.peer_port);
-    let fill =
-        |text: &str| text.replace("$K", "L3NlY3JldA==").replace("$S", &scene.session).replace("$P", &peers);
-    let (methods, mut wrong) = (methods(), Vec::new());
+    let mut wrong = Vec::new();
     for name in ["nobody", "gone", "app", "root"] {
-        for (called, whom, json) in CALLS {
-            let method = methods.iter().find(|method| path(method) == *called).expect("compared elsewhere");
+        for call @ (called, ..) in CALLS {
             let caller = scene.caller(name).await;
-            let refused = whom.refuses(&caller);
-            // `app` is logged in, so that another login would not help it.
-            let must_log_in = refused && name != "app" && called.starts_with("oarlock.v1.");
-            for told in door.ask(member, &caller, (method, &fill(json)), refused).await {
-                if is_refusal(&told) != refused || needs_login(&told) != must_log_in {
-                    wrong.push(format!("{called} by {name}: {told}"));
-                }
+            for answer in wrong_answers(&scene, door, &caller, call).await {
+                wrong.push(format!("{called} by {name}: {answer:?}"));
+                // Each further call might take as long.
+                assert_ne!(answer.verdict, Verdict::Silent, "{}", wrong.join("\n"));
             }
         }
     }
@@ -335,12 +349,11 @@ fn every_path_says_here_who_may_use_it() {
 /// Requests every HTTP path with every caller.
 async fn visit(proof: Proof) {
     let scene = Scene::set(proof).await;
-    let member = &scene.cluster.members[0];
     let root = scene.caller("root").await;
     let instance = r#"{"address":"127.0.0.1","ttl":"600s"}"#;
-    let registered = http(member, &root, ("PUT", "/v1/services/web/1"), instance, PATIENCE).await;
-    let body = registered.split("\r\n\r\n").last().expect("a body");
-    let told: serde_json::Value = serde_json::from_str(body).unwrap_or_else(|_| panic!("{registered}"));
+    let registered = scene.http(&root, ("PUT", "/v1/services/web/1"), instance).await;
+    let told: serde_json::Value =
+        serde_json::from_str(&registered.text).unwrap_or_else(|_| panic!("{registered:?}"));
     let field = |name: &str| told[name].as_str().unwrap_or_else(|| panic!("{told}")).to_owned();
     let (session, secret) = (field("session"), field("secret"));
     let mut wrong = Vec::new();
@@ -348,9 +361,10 @@ async fn visit(proof: Proof) {
         let caller = scene.caller(name).await;
         for (method, path, whom, body) in PATHS {
             let body = body.replace("$K", "L3NlY3JldA==").replace("$S", &session).replace("$X", &secret);
-            let answer = http(member, &caller, (method, path), &body, PATIENCE).await;
-            if is_refusal(&answer) != whom.refuses(&caller) || answer.is_empty() {
-                wrong.push(format!("{method} {path} by {name}: {answer}"));
+            let answer = scene.http(&caller, (method, path), &body).await;
+            if answer.verdict != whom.verdict_for(&caller) {
+                wrong.push(format!("{method} {path} by {name}: {answer:?}"));
+                assert_ne!(answer.verdict, Verdict::Silent, "{}", wrong.join("\n"));
             }
         }
     }

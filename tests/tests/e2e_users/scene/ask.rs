@@ -1,19 +1,17 @@
-//! Makes a single call through one API, and returns the answer.
+//! Makes a single call through one API, and waits for the first answer.
 
 use super::routes::gateway_paths;
-use super::{Caller, signed};
+use super::{Answer, Caller, Scene, Verdict, signed};
 use bytes::{Buf, BufMut, Bytes};
 use futures::StreamExt;
-use oarlock_proto::v1;
-use oarlock_test_cluster::{MemberProcess, PATIENCE};
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::LazyLock;
 use std::task::{Context, Poll};
-use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tonic::Status;
 use tonic::body::Body;
@@ -21,9 +19,6 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::Service;
 use tonic::codegen::http::{self, HeaderValue, header::CONTENT_TYPE};
 use tonic::transport::Channel;
-
-/// Time without a message after which a call counts as open.
-const QUIET: Duration = Duration::from_millis(200);
 
 /// API and encoding of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,46 +31,60 @@ pub enum Door {
     Json,
 }
 
-impl Door {
-    /// Makes a call with this message on each of its paths. For each path, returns the first refusal, or the last
-    /// answer if there was none.
-    pub async fn ask(
-        self,
-        member: &MemberProcess,
-        caller: &Caller,
-        (method, json): (&MethodDescriptor, &str),
-        is_refused: bool,
-    ) -> Vec<String> {
-        let quiet = if is_refused { PATIENCE } else { QUIET };
+impl Scene {
+    /// Makes a call with this message on each of its paths, and returns the first answer on each.
+    pub async fn ask(&self, door: Door, caller: &Caller, called: &str, json: &str) -> Vec<Answer> {
+        static METHODS: LazyLock<Vec<MethodDescriptor>> = LazyLock::new(methods);
+        let method = METHODS.iter().find(|method| path(method) == called).expect("the schemas have the call");
+
         let mut answers = Vec::new();
-        if self == Self::Json {
+        if door == Door::Json {
             for path in json_paths(method) {
-                answers.push(http(member, caller, ("POST", &path), json, quiet).await);
+                answers.push(self.http(caller, ("POST", &path), json).await);
             }
         } else {
-            let channel = member.channel_with(caller.tls.as_ref()).await.expect("it listens");
-            let channel = Typed { channel, is_ordinary: self == Self::Ordinary };
-            answers.push(grpc(channel, caller, method, json, quiet).await);
+            let channel =
+                self.cluster.members[0].channel_with(caller.tls.as_ref()).await.expect("it listens");
+            let channel = Typed { channel, is_ordinary: door == Door::Ordinary };
+            answers.push(self.answer_or_silence(grpc(channel, caller, method, json)).await);
         }
-        for answer in &mut answers {
-            if method.name() == "LeaseKeepAlive" && !answer.contains("TTL") {
-                answer.push_str(": permission denied, in etcd's way");
+
+        // An error would end the stream for all its leases. So a keep-alive is refused by a response without a time to live.
+        if method.name() == "LeaseKeepAlive" {
+            for answer in &mut answers {
+                if answer.verdict == Verdict::Permitted && !answer.text.contains("\"TTL\"") {
+                    answer.verdict = Verdict::Refused;
+                }
             }
         }
         answers
     }
-}
 
-/// Returns whether an answer reports a missing permission.
-pub fn is_refusal(text: &str) -> bool {
-    let words =
-        ["permission denied", "user name is empty", "invalid auth token", "log in first", "log in again"];
-    words.iter().any(|words| text.contains(words))
-}
+    /// Sends a request over HTTP/1.1.
+    pub async fn http(&self, caller: &Caller, (method, path): (&str, &str), body: &str) -> Answer {
+        let token: String = caller.token.iter().map(|token| format!("authorization: {token}\r\n")).collect();
+        let head = format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{token}");
+        let request = format!("{head}content-length: {}\r\n\r\n{body}", body.len());
+        let port = self.cluster.members[0].options.client_port;
+        let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
 
-/// Returns whether an answer has a native error that asks for a login.
-pub fn needs_login(text: &str) -> bool {
-    ["\"needs_login\":true", "\"needsLogin\":true"].iter().any(|field| text.contains(field))
+        let answer = async {
+            let answer = match &caller.tls {
+                Some(tls) => {
+                    let stream = tls.connect("127.0.0.1", socket).await.expect("its certificate is believed");
+                    exchange(stream, &request).await
+                }
+                None => exchange(socket, &request).await,
+            };
+            answer.unwrap_or_else(|error| Answer { verdict: Verdict::Failed, text: error.to_string() })
+        };
+        self.answer_or_silence(answer).await
+    }
+
+    async fn answer_or_silence(&self, answer: impl Future<Output = Answer>) -> Answer {
+        // Not a timeout: it is `PATIENCE`, except for a member that a test has paused for good.
+        tokio::time::timeout(self.answer_timeout, answer).await.unwrap_or_else(|_| Answer::silence())
+    }
 }
 
 /// Returns all calls in the protobuf schemas.
@@ -109,22 +118,7 @@ pub fn application_path(method: &MethodDescriptor) -> Option<String> {
     is_offered.then(|| format!("/v1/api/{service}/{}", method.name()))
 }
 
-/// Returns the message of a status, and `needs_login` from its details as JSON has it.
-fn describe(status: &Status) -> String {
-    let details = status
-        .metadata()
-        .get_bin("oarlock-error-bin")
-        .map(|details| v1::Error::decode(details.to_bytes().expect("base64")).expect("an error"));
-    format!("{} \"needs_login\":{}", status.message(), details.is_some_and(|error| error.needs_login))
-}
-
-async fn grpc(
-    channel: Typed,
-    caller: &Caller,
-    method: &MethodDescriptor,
-    json: &str,
-    quiet: Duration,
-) -> String {
+async fn grpc(channel: Typed, caller: &Caller, method: &MethodDescriptor, json: &str) -> Answer {
     let mut text = serde_json::Deserializer::from_str(json);
     let message = DynamicMessage::deserialize(method.input(), &mut text).expect(json);
     let message = Bytes::from(message.encode_to_vec());
@@ -139,63 +133,59 @@ async fn grpc(
     };
     let request = signed(futures::stream::iter([message]).chain(more), caller.token.as_deref());
     let path = format!("/{}", path(method)).parse().expect("a path");
-    let mut last = "nothing".to_owned();
-    let talk = async {
-        let mut replies = match grpc.streaming(request, path, Encoded).await {
-            Ok(replies) => replies.into_inner(),
-            Err(status) => return last = describe(&status),
+
+    let mut replies = match grpc.streaming(request, path, Encoded).await {
+        Ok(replies) => replies.into_inner(),
+        Err(status) => return Answer::of_status(&status),
+    };
+    loop {
+        let reply = match replies.message().await {
+            Ok(Some(reply)) => DynamicMessage::decode(method.output(), reply).expect("as described"),
+            Ok(None) => return Answer { verdict: Verdict::Failed, text: "no message".to_owned() },
+            Err(status) => return Answer::of_status(&status),
         };
-        while !is_refusal(&last) {
-            match replies.message().await {
-                Ok(Some(reply)) => {
-                    let reply = DynamicMessage::decode(method.output(), reply).expect("as described");
-                    last = serde_json::to_string(&reply).expect("plain data");
-                }
-                Ok(None) => return,
-                Err(status) => last = describe(&status),
-            }
+        let reply: Value = serde_json::to_value(&reply).expect("plain data");
+
+        // A session's stream greets every user, before it answers the operation.
+        let is_greeting = method.full_name() == "oarlock.v1.Sessions.Stream"
+            && reply["items"].is_null()
+            && reply["goodbye"].is_null();
+        if !is_greeting {
+            return Answer::of_message(&reply);
         }
-    };
-    let _ = tokio::time::timeout(quiet, talk).await;
-    last
+    }
 }
 
-/// Sends a request over HTTP/1.1, and reads the response until a refusal, the end, or silence.
-pub async fn http(
-    member: &MemberProcess,
-    caller: &Caller,
-    (method, path): (&str, &str),
-    body: &str,
-    quiet: Duration,
-) -> String {
-    let token = caller.token.iter().map(|token| format!("authorization: {token}\r\n")).collect::<String>();
-    let length = body.len();
-    let request = format!(
-        "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{token}content-length: {length}\r\n\r\n{body}"
-    );
-    let socket = TcpStream::connect(("127.0.0.1", member.options.client_port)).await.expect("it listens");
-    let mut said = Vec::new();
-    let talked = match &caller.tls {
-        Some(tls) => {
-            let stream = tls.connect("127.0.0.1", socket).await.expect("its certificate is believed");
-            tokio::time::timeout(quiet, talk(stream, &request, &mut said)).await
-        }
-        None => tokio::time::timeout(quiet, talk(socket, &request, &mut said)).await,
-    };
-    talked.unwrap_or(Ok(())).expect("the connection holds");
-    String::from_utf8_lossy(&said).into_owned()
-}
-
-async fn talk(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    request: &str,
-    said: &mut Vec<u8>,
-) -> io::Result<()> {
+/// Sends an HTTP request, and reads the response. Of a stream, it reads only the first line.
+async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin, request: &str) -> io::Result<Answer> {
+    let mut stream = BufReader::new(stream);
     stream.write_all(request.as_bytes()).await?;
     stream.flush().await?;
-    let has_whole_refusal = |said: &[u8]| said.ends_with(b"\n") && is_refusal(&String::from_utf8_lossy(said));
-    while !has_whole_refusal(said) && stream.read_buf(said).await? > 0 {}
-    Ok(())
+
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        if stream.read_line(&mut head).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    let status = head[9..12].parse().map_err(io::Error::other)?;
+
+    let mut body = Vec::new();
+    if head.contains("transfer-encoding: chunked") {
+        while !body.ends_with(b"\n") {
+            let mut size = String::new();
+            stream.read_line(&mut size).await?;
+            let size = u64::from_str_radix(size.trim(), 16).map_err(io::Error::other)?;
+            if size == 0 {
+                return Err(io::Error::other("the stream has ended without a line"));
+            }
+            (&mut stream).take(size).read_to_end(&mut body).await?;
+            stream.read_line(&mut String::new()).await?;
+        }
+    } else {
+        stream.read_to_end(&mut body).await?;
+    }
+    Ok(Answer::of_http(status, String::from_utf8_lossy(&body).into_owned()))
 }
 
 /// A connection that sets the content type of its requests.

@@ -1,15 +1,21 @@
 //! Users, certificates and members with which the permissions of all calls are tested.
 
+mod answer;
 mod ask;
 mod routes;
 
-pub use ask::{Door, application_path, http, is_refusal, methods, needs_login, path};
+pub use answer::{Answer, Verdict};
+pub use ask::{Door, application_path, methods, path};
 pub use routes::{leads_to, routes};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use oarlock_client::Tls;
 use oarlock_proto::etcd::authpb::{Permission, permission::Type};
-use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient, lease_client::LeaseClient};
-use oarlock_test_cluster::{Certificates, Cluster, MemberProcess};
+use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
+use oarlock_proto::v1::{self, sessions_client::SessionsClient};
+use oarlock_test_cluster::{Certificates, Cluster, MemberProcess, NEVER, PATIENCE};
+use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
@@ -97,6 +103,10 @@ impl Caller {
 pub struct Scene {
     pub cluster: Cluster,
     pub session: String,
+    /// Secret of the session, in base64.
+    pub secret: String,
+    /// Time after which a call counts as unanswered.
+    pub answer_timeout: Duration,
     operator: Operator,
     certificates: Certificates,
     proof: Proof,
@@ -123,13 +133,23 @@ impl Scene {
         let delete = operator.as_root(pb::AuthUserDeleteRequest { name: "gone".into() }).await;
         operator.auth.user_delete(delete).await.expect("root may");
         let channel = cluster.members[0].channel().await.expect("it listens");
-        let grant = operator.as_root(pb::LeaseGrantRequest { ttl: 600, id: 0 }).await;
-        let lease = LeaseClient::new(channel.clone()).lease_grant(grant).await.expect("root may");
-        let lease = lease.into_inner().id;
+        let open = v1::OpenSessionRequest { timeout_ms: NEVER.as_millis() as u64, ..Default::default() };
+        let open = operator.as_root(open).await;
+        let opened = SessionsClient::new(channel.clone()).open(open).await.expect("root may").into_inner();
+        let lease = opened.session.try_into().expect("a session is a lease, too");
         let put = pb::PutRequest { key: "/secret".into(), lease, ..Default::default() };
         let put = operator.as_root(put).await;
         pb::kv_client::KvClient::new(channel).put(put).await.expect("root may");
-        Self { cluster, session: lease.to_string(), operator, certificates, proof, gone }
+        Self {
+            cluster,
+            session: lease.to_string(),
+            secret: STANDARD.encode(opened.secret),
+            answer_timeout: PATIENCE,
+            operator,
+            certificates,
+            proof,
+            gone,
+        }
     }
 
     /// Returns a caller with a new token, because tokens may expire in the middle of a test.
