@@ -333,7 +333,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_refusal_is_reported_although_later_attempts_time_out() {
-        use tokio::io::AsyncWriteExt;
+        use oarlock_wait::NEVER;
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
         // The server is silent, except that it answers the second handshake without TLS.
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -341,15 +342,21 @@ mod tests {
         tokio::spawn(async move {
             let mut open = Vec::new();
             while let Ok((mut socket, _)) = listener.accept().await {
+                socket.read_u8().await.expect("a handshake begins");
                 if open.len() == 1 {
                     socket.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("sent");
+                } else {
+                    // Skips the rest of this attempt's time.
+                    tokio::time::pause();
+                    tokio::time::advance(NEVER * 3 / 2).await;
+                    tokio::time::resume();
                 }
                 open.push(socket);
             }
         });
 
-        let client = Client::builder().connect_lazy([url]).expect("a URL");
-        let end = Instant::now() + std::time::Duration::from_secs(6);
+        let client = Client::builder().connect_timeout(NEVER).connect_lazy([url]).expect("a URL");
+        let end = Instant::now() + NEVER * 2;
         let error = client.connect_any(end).await.expect_err("no member").to_string();
         assert!(error.contains("TLS") && !error.contains("Is the server running"), "{error}");
     }

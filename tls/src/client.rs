@@ -428,6 +428,7 @@ impl ServerCertVerifier for AcceptAnyServer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use oarlock_wait::{PATIENCE, stays_pending};
     use std::process::Command;
     use std::sync::mpsc;
     use tokio::net::TcpListener;
@@ -442,7 +443,7 @@ mod tests {
         let pipe = file.clone();
         std::thread::spawn(move || {
             // The time limit ends the test if the pipe blocks it.
-            let _ = end.recv_timeout(Duration::from_secs(10));
+            let _ = end.recv_timeout(PATIENCE);
             std::fs::write(pipe, "nothing")
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -450,8 +451,8 @@ mod tests {
         let socket = TcpStream::connect(address).await.expect("it listens");
         let tls = Tls::new().authorities(&file);
         let mut connected = Box::pin(tls.connect("localhost", socket));
-        let early = timeout(Duration::from_millis(50), &mut connected).await;
-        assert!(early.is_err(), "the timer had to wait for the disk");
+        let is_pending = stays_pending(Duration::from_millis(50), &mut connected).await;
+        assert!(is_pending, "the timer had to wait for the disk");
         drop(waiting);
         let error = connected.await.expect_err("the file has no certificate");
         assert!(error.to_string().contains("ca.crt"), "{error}");

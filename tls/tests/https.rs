@@ -9,6 +9,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use oarlock_tls::Tls;
 use oarlock_tls::http::{Connector, refused_certificate};
 use oarlock_tls::listener::{HttpListener, ServerCertificate};
+use oarlock_wait::{PATIENCE, stays_pending};
 use rustls::client::Resumption;
 use rustls::{ClientConfig, HandshakeKind};
 use rustls_pki_types::ServerName;
@@ -47,7 +48,7 @@ async fn serve(certificate: Option<ServerCertificate>) -> u16 {
 }
 
 async fn ask(tls: &Tls, url: &str) -> Result<u16, hyper_util::client::legacy::Error> {
-    let connector = Connector::new(tls, Some(Duration::from_secs(5)));
+    let connector = Connector::new(tls, Some(PATIENCE));
     let client = Client::builder(TokioExecutor::new()).build::<_, Body>(connector);
     let mut request = Request::new(Body::empty());
     *request.uri_mut() = url.parse::<Uri>().expect("a URL");
@@ -154,8 +155,8 @@ async fn a_client_that_never_finishes_its_handshake_does_not_delay_others() {
     let mut silent = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
     let tls = Tls::new().authorities(&own.certificate);
     assert_eq!(ask(&tls, &format!("https://localhost:{port}/")).await.expect("served"), 200);
-    let heard = tokio::time::timeout(Duration::from_millis(50), silent.read_u8()).await;
-    assert!(heard.is_err(), "the silent one is still waited for");
+    let is_open = stays_pending(Duration::from_millis(50), silent.read_u8()).await;
+    assert!(is_open, "the silent one is still waited for");
 }
 
 #[tokio::test]

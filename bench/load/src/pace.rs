@@ -212,10 +212,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_wait_that_is_given_up_loses_nothing() {
+        // Not a timeout: the run has no end.
         let begin = Instant::now() + Duration::from_millis(50);
         let pace = open(Window::new(begin, Duration::ZERO, None), 10.0);
 
-        // On a busy machine, the operation may be due before the wait is given up.
+        // Not a timeout: on a busy machine, the operation may be due before the wait is given up.
         let early = tokio::time::timeout(Duration::from_millis(5), pace.next()).await;
         let first = match early.unwrap_or_else(|_| pace.ready()) {
             Some(permission) => permission,

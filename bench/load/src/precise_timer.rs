@@ -52,18 +52,18 @@ impl PreciseTimer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use oarlock_wait::{NEVER, finished, stays_pending};
     use std::time::Duration;
 
     #[tokio::test]
     async fn it_rings_in_time_also_after_a_wait_that_was_given_up() {
         let alarm = PreciseTimer::new().expect("a timer");
-        let late = Instant::now() + Duration::from_secs(60);
-        let given_up = tokio::time::timeout(Duration::from_millis(2), alarm.until(late)).await;
-        assert!(given_up.is_err());
+        assert!(stays_pending(Duration::from_millis(2), alarm.until(Instant::now() + NEVER)).await);
+
+        // Not a timeout: the timer may ring later.
         let moment = Instant::now() + Duration::from_micros(300);
-        alarm.until(moment).await;
+        finished("the timer rings", alarm.until(moment)).await;
         assert!(Instant::now() >= moment);
-        alarm.until(moment).await;
-        assert!(moment.elapsed() < Duration::from_secs(1));
+        assert!(!stays_pending(Duration::ZERO, alarm.until(moment)).await, "the moment has passed");
     }
 }

@@ -237,12 +237,16 @@ mod tests {
         let due = Instant::now() - Duration::from_millis(500);
         tally.sent(SendPermission { due, granted: due + Duration::from_millis(400) });
         tally.answered(due, Ok(OperationResult::FIRST_ATTEMPT));
+        let after = Instant::now();
         assert!(tally.latency.min() >= 499_000, "{}", tally.latency.min());
         assert_eq!(tally.counts, Counts { done: 1, late: 1, ..Counts::default() });
-        assert_eq!(tally.seconds.len(), 3, "it was answered in the third second");
-        assert_eq!(tally.seconds[2].latency.len(), 1);
+
+        let last = tally.seconds.len() - 1;
+        let passed = after - window.start;
+        assert!((2..=passed.as_secs()).contains(&(last as u64)), "it counts in the second of its answer");
+        assert_eq!(tally.seconds[last].latency.len(), 1);
         let silence = tally.longest_silence(Duration::from_secs(60)).as_secs_f64();
-        assert!((9.9..10.1).contains(&silence), "{silence}: from now to the end");
+        assert!((11.9 - passed.as_secs_f64()..10.1).contains(&silence), "{silence}: from now to the end");
     }
 
     #[test]
@@ -263,7 +267,8 @@ mod tests {
         tally.sent(permission(window.start));
         tally.sent(permission(window.start));
         tally.answered(window.start, Err("no".into()));
-        assert_eq!((tally.counts.errors, tally.seconds[2].failed), (1, 1));
+        let failed_since: u64 = tally.seconds[2..].iter().map(|second| second.failed).sum();
+        assert_eq!((tally.counts.errors, failed_since), (1, 1));
         tally.give_up("silence");
         tally.give_up("again");
         assert_eq!((tally.counts.errors, tally.last_error.as_str()), (2, "silence"));
@@ -282,9 +287,9 @@ mod tests {
     fn sums_are_by_second() {
         let window = window();
         let (mut one, mut two) = (Tally::new(window), Tally::new(window));
+        let answered = window.start + Duration::from_secs(2);
         for tally in [&mut one, &mut two] {
-            tally.sent(permission(window.start));
-            tally.answered(window.start, Ok(OperationResult { is_missing: true, retries: 2 }));
+            tally.succeeded(window.start, answered, &OperationResult { is_missing: true, retries: 2 });
         }
         two.seconds.push(SecondTally { failed: 4, ..SecondTally::new() });
         one.add(&two);

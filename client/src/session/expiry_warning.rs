@@ -47,9 +47,10 @@ mod tests {
     use std::sync::Arc;
     use tokio::time::Instant;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn jeopardy_begins_with_a_third_of_the_timeout_left_and_ends_with_a_confirmation() {
-        let timeout = Duration::from_millis(300);
+        // Long, because the boot clock cannot be paused.
+        let timeout = Duration::from_secs(600);
         let begun = Instant::now();
         let (sender, mut states) = watch::channel(SessionValidity::new(BootInstant::now() + timeout, 0));
         let sender = Arc::new(sender);

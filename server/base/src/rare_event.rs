@@ -42,7 +42,7 @@ mod tests {
     use futures::FutureExt;
     use std::time::Duration;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn an_event_with_several_steps_reaches_the_task_that_polled_last() {
         let mut waiting = Box::pin(wait(async {
             for _ in 0..3 {
@@ -50,7 +50,6 @@ mod tests {
             }
         }));
         assert!(waiting.as_mut().now_or_never().is_none());
-        let ended = tokio::time::timeout(Duration::from_secs(60), tokio::spawn(waiting)).await;
-        ended.expect("it is woken").expect("no panic");
+        oarlock_wait::finished("the task is woken", tokio::spawn(waiting)).await.expect("no panic");
     }
 }

@@ -2,14 +2,20 @@
 //! dropped.
 
 use oarlock_test_databases::{Server, mariadb, mysql, postgres, rabbitmq, rabbitmq_4};
+use oarlock_wait::PATIENCE;
 use std::io::Read;
 use std::net::TcpStream;
 use std::time::Duration;
 
 /// Returns whether the server answers a client that sends `hello`.
 fn greets(server: &Server, hello: &[u8]) -> bool {
+    greets_within(PATIENCE, server, hello)
+}
+
+fn greets_within(limit: Duration, server: &Server, hello: &[u8]) -> bool {
     let Ok(mut socket) = TcpStream::connect(server.address()) else { return false };
-    socket.set_read_timeout(Some(Duration::from_millis(1500))).unwrap();
+    // Not a timeout: only a frozen server gets less than `PATIENCE`.
+    socket.set_read_timeout(Some(limit)).unwrap();
     std::io::Write::write_all(&mut socket, hello).unwrap();
     socket.read_exact(&mut [0]).is_ok()
 }
@@ -22,7 +28,7 @@ fn lives(server: Option<Server>, hello: &[u8]) {
     assert_ne!(server.pid(), first);
     assert!(greets(&server, hello), "it serves after a kill");
     server.freeze();
-    assert!(!greets(&server, hello), "it stands still");
+    assert!(!greets_within(Duration::from_millis(1500), &server, hello), "it stands still");
     server.thaw();
     assert!(greets(&server, hello), "it goes on");
     let copy = server.copy();

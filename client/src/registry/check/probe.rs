@@ -149,11 +149,11 @@ fn why(error: &(dyn std::error::Error + 'static)) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use oarlock_wait::PATIENCE;
     use tokio::io::AsyncWriteExt;
     use tokio::net::{TcpListener, TcpSocket};
 
     const SOON: Duration = Duration::from_millis(300);
-    const LONG: Duration = Duration::from_secs(20);
 
     async fn probe_without_tls(probe: &Probe, timeout: Duration) -> CheckResult {
         run_probe(probe, &Tls::new(), timeout).await
@@ -187,11 +187,11 @@ mod tests {
         let good = answering("HTTP/1.1 204 No Content\r\n\r\n").await;
         let bad = answering("HTTP/1.1 503 Busy\r\ncontent-length: 0\r\n\r\n").await;
         let url = |address: &str| Probe::Http(format!("http://{address}/healthz"));
-        assert_eq!(probe_without_tls(&url(&good), LONG).await, CheckResult::new(Health::Passing, ""));
-        let refused = probe_without_tls(&url(&bad), LONG).await;
+        assert_eq!(probe_without_tls(&url(&good), PATIENCE).await, CheckResult::new(Health::Passing, ""));
+        let refused = probe_without_tls(&url(&bad), PATIENCE).await;
         assert!(refused.health == Health::Critical && refused.reason.contains("503"), "{refused:?}");
         let (_socket, closed) = refusing();
-        let nobody = probe_without_tls(&url(&closed), LONG).await;
+        let nobody = probe_without_tls(&url(&closed), PATIENCE).await;
         assert!(nobody.health == Health::Critical && nobody.reason.contains("refused"), "{nobody:?}");
     }
 
@@ -207,9 +207,9 @@ mod tests {
             assert!(result.health == Health::Critical && result.reason.contains("within"), "{result:?}");
         }
         // The server listens, which is all that a TCP check needs.
-        assert_eq!(probe_without_tls(&Probe::Tcp(address), LONG).await.health, Health::Passing);
+        assert_eq!(probe_without_tls(&Probe::Tcp(address), PATIENCE).await.health, Health::Passing);
         let (_socket, closed) = refusing();
-        assert_eq!(probe_without_tls(&Probe::Tcp(closed), LONG).await.health, Health::Critical);
+        assert_eq!(probe_without_tls(&Probe::Tcp(closed), PATIENCE).await.health, Health::Critical);
     }
 
     #[tokio::test]
@@ -220,30 +220,31 @@ mod tests {
         let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
         tokio::spawn(tonic::transport::Server::builder().add_service(service).serve_with_incoming(incoming));
         let probe = |service: &str| Probe::Grpc { url: url.clone(), service: service.into() };
-        assert_eq!(probe_without_tls(&probe(""), LONG).await.health, Health::Passing);
+        assert_eq!(probe_without_tls(&probe(""), PATIENCE).await.health, Health::Passing);
         reporter.set_service_status("shop", tonic_health::ServingStatus::NotServing).await;
-        let result = probe_without_tls(&probe("shop"), LONG).await;
+        let result = probe_without_tls(&probe("shop"), PATIENCE).await;
         assert!(result.reason.contains("NOT_SERVING"), "{result:?}");
-        assert_eq!(probe_without_tls(&probe("unheard-of"), LONG).await.health, Health::Critical);
+        assert_eq!(probe_without_tls(&probe("unheard-of"), PATIENCE).await.health, Health::Critical);
         reporter.set_service_status("shop", tonic_health::ServingStatus::Serving).await;
-        assert_eq!(probe_without_tls(&probe("shop"), LONG).await.health, Health::Passing);
+        assert_eq!(probe_without_tls(&probe("shop"), PATIENCE).await.health, Health::Passing);
     }
 
     #[tokio::test]
     async fn a_commands_exit_code_and_first_line_are_the_result() {
         let shell = |script: &str| Probe::Command(["sh", "-c", script].map(String::from).to_vec());
-        let run_shell = |script: &'static str| async move { probe_without_tls(&shell(script), LONG).await };
+        let run_shell =
+            |script: &'static str| async move { probe_without_tls(&shell(script), PATIENCE).await };
         assert_eq!(run_shell("exit 0").await, CheckResult::new(Health::Passing, ""));
         assert_eq!(
             run_shell("echo slow; echo more; exit 1").await,
             CheckResult::new(Health::Warning, "slow")
         );
         assert_eq!(run_shell("exit 7").await.health, Health::Critical);
-        let missing = probe_without_tls(&Probe::Command(vec!["/no/such/program".into()]), LONG).await;
+        let missing = probe_without_tls(&Probe::Command(vec!["/no/such/program".into()]), PATIENCE).await;
         assert!(missing.reason.contains("cannot run"), "{missing:?}");
         let loud = run_shell("head -c 1000000 /dev/zero | tr '\\0' x").await;
         assert_eq!((loud.health, loud.reason.chars().count()), (Health::Passing, REASON_CHARS_MAX));
-        let hanging = probe_without_tls(&shell("sleep 60"), SOON).await;
+        let hanging = probe_without_tls(&shell("exec sleep 60"), SOON).await;
         assert!(hanging.reason.contains("no answer within"), "{hanging:?}");
     }
 }

@@ -75,7 +75,7 @@ mod tests {
         (reports, results)
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn silence_is_critical_until_the_next_report() {
         let silence = Duration::from_millis(800);
         let (reports, mut results) = started(Check::ttl(silence));
@@ -96,10 +96,14 @@ mod tests {
 
     #[tokio::test]
     async fn probes_are_repeated_and_single_failures_ignored() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("bound");
+        // This socket keeps the port while nobody listens.
+        let reserved = tokio::net::TcpSocket::new_v4().expect("a socket");
+        reserved.set_reuseaddr(true).expect("an option");
+        reserved.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+        let address = reserved.local_addr().expect("bound");
+        let listener = tokio::net::TcpListener::bind(address).await.expect("the port is shared");
         let check = Check::tcp(address.to_string()).every(Duration::from_millis(5)).failures(3);
-        let (_reports, mut results) = started(check);
+        let (_reports, mut results) = started(check.timeout(oarlock_wait::PATIENCE));
         assert_eq!(results.recv().await.expect("running").health, Health::Passing);
         drop(listener);
         let mut next = results.recv().await.expect("running");

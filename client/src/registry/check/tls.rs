@@ -62,7 +62,6 @@ mod tests {
     use oarlock_proto::registry::Health;
     use oarlock_tls::listener::{HttpListener, ServerCertificate};
     use std::path::Path;
-    use std::time::Duration;
     use tempfile::TempDir;
     use tokio::net::TcpListener;
 
@@ -96,7 +95,7 @@ mod tests {
     /// Returns why an instance is critical; empty if it passes.
     async fn failure_of(check: Check) -> String {
         check.validate().unwrap_or_else(|error| panic!("{check}: {error}"));
-        let result = run_probe(&check.probe, &check.tls.tls(), Duration::from_secs(20)).await;
+        let result = run_probe(&check.probe, &check.tls.tls(), oarlock_wait::PATIENCE).await;
         assert_eq!(result.health == Health::Passing, result.reason.is_empty(), "{result:?}");
         result.reason
     }

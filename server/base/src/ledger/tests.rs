@@ -3,7 +3,7 @@
 use super::MemoryUse::{Requests, Responses};
 use super::*;
 use bytes::Bytes;
-use tokio::time::timeout;
+use oarlock_wait::stays_pending;
 
 const MIB: usize = 1 << 20;
 
@@ -12,7 +12,7 @@ fn account(ledger: &Arc<Ledger>, host: u8) -> ClientAccount {
 }
 
 async fn is_closed(account: &ClientAccount) -> bool {
-    timeout(Duration::ZERO, account.stalled()).await.is_ok()
+    !stays_pending(Duration::ZERO, account.stalled()).await
 }
 
 #[test]
@@ -51,18 +51,18 @@ fn a_buffer_is_charged_until_its_last_part_is_sent() {
     assert_eq!(ledger.used(Responses), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_above_the_capacity_waits_until_it_is_alone() {
     let ledger = Ledger::new(6 * MIB);
     let other = account(&ledger, 1).charge(Requests, MIB / 2);
     let client = account(&ledger, 2);
     let mut waiting = std::pin::pin!(client.wait_for_room(Requests, 2 * MIB));
-    assert!(timeout(Duration::ZERO, &mut waiting).await.is_err());
+    assert!(stays_pending(Duration::ZERO, &mut waiting).await);
     drop(other);
-    assert!(timeout(Duration::ZERO, waiting).await.is_ok());
+    assert!(!stays_pending(Duration::ZERO, waiting).await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_large_stalled_socket_is_closed_and_only_while_others_wait() {
     let ledger = Ledger::new(96 * MIB);
     let [stalled, paused, reading, waiting] = [1, 2, 3, 4].map(|host| account(&ledger, host));

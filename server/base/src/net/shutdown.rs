@@ -75,7 +75,7 @@ mod tests {
     use super::*;
     use tokio::time::{Instant, sleep};
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn what_is_short_is_waited_for_and_a_watch_is_not() {
         let closing = ConnectionShutdown::default();
         let watch = tokio::spawn(ConnectionShutdown::finish(closing.guard(), std::future::pending::<()>()));

@@ -153,8 +153,10 @@ mod tests {
     #[tokio::test]
     async fn the_system_knows_how_far_the_other_end_is() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let begun = std::time::Instant::now();
         let connected = TcpStream::connect(listener.local_addr().expect("it has one")).await;
-        let took = NetStream::Clear(connected.expect("it listens")).round_trip().expect("the system tells");
-        assert!(took > Duration::ZERO && took < Duration::from_millis(100), "{took:?}");
+        let round_trip =
+            NetStream::Clear(connected.expect("it listens")).round_trip().expect("the system tells");
+        assert!(round_trip > Duration::ZERO && round_trip <= begun.elapsed(), "{round_trip:?}");
     }
 }

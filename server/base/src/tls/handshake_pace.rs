@@ -69,9 +69,9 @@ fn processor_time() -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Instant;
+    use tokio::time::Instant;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn many_at_once_leave_half_of_the_thread() {
         let pace = HandshakePace::default();
         let begun = Instant::now();

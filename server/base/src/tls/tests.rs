@@ -3,6 +3,7 @@
 use super::{Authorities, Certificate, CertificateStore};
 use crate::config::{self, CertificatePair, ConnectionTls, ServedCertificate};
 use oarlock_tls::Tls;
+use oarlock_wait::{eventually_blocking, stays_pending};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
     ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,
@@ -16,7 +17,6 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::timeout;
 
 /// A certificate authority, and the directory with the certificates that it signs.
 struct TestAuthority {
@@ -179,6 +179,14 @@ async fn only_wanted_names_are_let_in() {
     }
 }
 
+/// Lets the store's next regular check of its files pass. The clock is paused only meanwhile, because it would also skip
+/// the time that a handshake may take.
+async fn skip_to_next_check() {
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    tokio::time::resume();
+}
+
 #[tokio::test]
 async fn a_revoked_certificate_ends_its_connections() {
     let authority = TestAuthority::new();
@@ -192,9 +200,15 @@ async fn a_revoked_certificate_ends_its_connections() {
     let (app_shown, other_shown) = (connected(&app).await, connected(&other).await);
     tokio::spawn(shelf.clone().reload_changed_files(Logger::root(Discard, o!())));
     authority.revoke(&[99, 7]);
-    let why = timeout(Duration::from_secs(10), app_shown.ended()).await.expect("within ten seconds");
+
+    tokio::time::pause();
+    let limit = Duration::from_secs(10);
+    // Not a timeout: the clock is paused.
+    let why = tokio::time::timeout(limit, app_shown.ended()).await.expect("within ten seconds");
     assert!(why.contains("revoked"), "{why}");
-    assert!(timeout(Duration::from_millis(100), other_shown.ended()).await.is_err(), "it counts");
+    assert!(stays_pending(limit, other_shown.ended()).await, "it counts");
+    tokio::time::resume();
+
     let (near, _) = meet(&shelf, &app).await;
     assert!(near.expect_err("revoked").to_string().contains("revoked"));
     connected(&other).await;
@@ -207,7 +221,7 @@ async fn new_files_count_and_bad_ones_change_nothing() {
     tokio::spawn(shelf.clone().reload_changed_files(Logger::root(Discard, o!())));
     let before = shelf.until();
     std::fs::write(authority.file("server.crt"), "half of a cert").expect("written");
-    tokio::time::sleep(Duration::from_secs(6)).await;
+    skip_to_next_check().await;
     let app = authority.client("app", 7);
     let (_, far) = meet(&shelf, &app).await;
     far.expect("the old ones are in use");
@@ -223,12 +237,8 @@ async fn new_files_count_and_bad_ones_change_nothing() {
         drop(near);
         far.expect("they know each other").get_ref().1.peer_certificates().map(|chain| chain[0] == made)
     };
-    let shown = async {
-        while is_shown().await != Some(true) {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-    };
-    timeout(Duration::from_secs(10), shown).await.expect("within ten seconds");
+    skip_to_next_check().await;
+    assert_eq!(is_shown().await, Some(true));
 }
 
 #[tokio::test]
@@ -246,7 +256,7 @@ async fn an_expired_certificate_does_not_replace_a_valid_one() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn whoever_is_hung_up_on_looks_at_once() {
     let authority = TestAuthority::new();
     let shelf = open(&authority.security());
@@ -256,12 +266,12 @@ async fn whoever_is_hung_up_on_looks_at_once() {
     let before = shelf.config();
     authority.sign("server", 2, "127.0.0.1");
     nix::sys::signal::raise(nix::sys::signal::Signal::SIGHUP).expect("it is caught");
-    let looked = async {
-        while Arc::ptr_eq(&before, &shelf.config()) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(Duration::from_secs(3), looked).await.expect("at once");
+
+    // The paused clock stands still while a blocking task runs, so no regular check comes. A thread outside of the
+    // runtime has the real clock.
+    let is_reloaded = move || !Arc::ptr_eq(&before, &shelf.config());
+    let waiting = std::thread::spawn(move || eventually_blocking("the files are reloaded", is_reloaded));
+    tokio::task::spawn_blocking(move || waiting.join().expect("in time")).await.expect("no panic");
 }
 
 #[tokio::test]

@@ -118,6 +118,7 @@ mod tests {
             assert!(!is_remembered(hash, password), "{hash} {password}");
         }
 
+        // Not a timeout: the time is an argument.
         logins.forget_old(Instant::now() + REMEMBERED_FOR);
         assert!(!is_remembered("hash", "right"));
     }

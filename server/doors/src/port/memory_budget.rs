@@ -346,7 +346,7 @@ mod tests {
         assert_eq!(share.waiting(), 0);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn whoever_does_not_go_on_loses_its_place_when_others_wait() {
         let room = MemoryBudget::new(SHORT);
         let ledger = Ledger::new(600);
@@ -378,7 +378,7 @@ mod tests {
         assert_eq!(room.window().bytes(), 1 << 20);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn everybody_gets_through() {
         let room = MemoryBudget::new(MemoryLimits { waiting: 1000, waiting_each: 1000, ..SHORT });
         let ledger = Ledger::new(600);
@@ -391,7 +391,7 @@ mod tests {
                 drop(place);
             }
         });
-        tokio::time::timeout(Duration::from_secs(10), join_all(all)).await.expect("none is forgotten");
+        oarlock_wait::finished("none is forgotten", join_all(all)).await;
         assert_eq!(ledger.used(MemoryUse::Requests), 0);
     }
 }

@@ -22,11 +22,11 @@ fn mix(number: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::timeout;
+    use super::timeout as election_timeout;
 
     #[test]
     fn timeouts_are_in_range_and_differ() {
-        let drawn: Vec<usize> = (0..100).map(|term| timeout(7, 3, term, 10)).collect();
+        let drawn: Vec<usize> = (0..100).map(|term| election_timeout(7, 3, term, 10)).collect();
         assert!(drawn.iter().all(|ticks| (10..20).contains(ticks)), "{drawn:?}");
         for ticks in 10..20 {
             assert!(drawn.contains(&ticks), "{ticks} is never drawn");
@@ -35,8 +35,8 @@ mod tests {
 
     #[test]
     fn timeouts_depend_on_seed_member_and_term_alone() {
-        assert_eq!(timeout(1, 2, 3, 10), timeout(1, 2, 3, 10));
-        let of = |seed, node| (0..20).map(|term| timeout(seed, node, term, 10)).collect::<Vec<_>>();
+        assert_eq!(election_timeout(1, 2, 3, 10), election_timeout(1, 2, 3, 10));
+        let of = |seed, node| (0..20).map(|term| election_timeout(seed, node, term, 10)).collect::<Vec<_>>();
         assert_ne!(of(1, 1), of(2, 1));
         assert_ne!(of(1, 1), of(1, 2));
     }

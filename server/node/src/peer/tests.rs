@@ -13,6 +13,7 @@ use oarlock_proto::unstable::peer::{Envelope, ProbeReply, handshake::Purpose};
 use oarlock_types::command::ClusterMember;
 use oarlock_types::site::SiteId;
 use oarlock_types::{MemberId, ReleaseLevel};
+use oarlock_wait::{eventually, finished, stays_pending};
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 use slog::{Discard, Logger, o};
@@ -22,13 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::time::timeout;
 
 const NEAR: MemberId = MemberId(1);
 const FAR: MemberId = MemberId(2);
 /// Longer than the first pauses between attempts to connect.
 const SHORT_PAUSE: Duration = Duration::from_millis(400);
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Reports the peers whose processes have ended.
 struct RecordingInbox(UnboundedSender<MemberId>);
@@ -119,8 +118,7 @@ async fn accept(listener: &TcpListener) -> TcpStream {
 /// Answers the next handshake for messages. Probes get no answer.
 async fn answer(listener: &TcpListener, refusal: Option<String>) -> TcpStream {
     loop {
-        let (mut stream, _) =
-            timeout(PATIENCE, listener.accept()).await.expect("it connects").expect("a socket");
+        let (mut stream, _) = finished("it connects", listener.accept()).await.expect("a socket");
         let (read, mut write) = stream.split();
         let handshake = receive_handshake(&mut FrameReader::new(read, HANDSHAKE_BYTES_MAX)).await;
         if handshake.is_ok_and(|handshake| handshake.purpose() == Purpose::Messages) {
@@ -150,14 +148,14 @@ async fn a_process_is_gone_when_it_neither_speaks_nor_listens() {
     let (to_it, from_it) = (accept(&listener).await, connect(address).await);
     drop((to_it, from_it));
     let (to_it, from_it) = (accept(&listener).await, connect(address).await);
-    assert!(timeout(SHORT_PAUSE, gone.recv()).await.is_err(), "it lost its connections, and listens");
+    assert!(stays_pending(SHORT_PAUSE, gone.recv()).await, "it lost its connections, and listens");
 
     drop((to_it, listener));
-    assert!(timeout(SHORT_PAUSE, gone.recv()).await.is_err(), "it does not listen, and speaks");
+    assert!(stays_pending(SHORT_PAUSE, gone.recv()).await, "it does not listen, and speaks");
 
     drop(from_it);
     for _ in 0..2 {
-        assert_eq!(timeout(PATIENCE, gone.recv()).await.expect("it is told, again and again"), Some(FAR));
+        assert_eq!(finished("it is told, again and again", gone.recv()).await, Some(FAR));
     }
 }
 
@@ -171,13 +169,11 @@ async fn a_peer_that_connects_is_connected_to_at_once() {
         refuse().await;
     }
     // A busy machine can miss the timeout, but a transport that only waits for its pause always does.
-    for _ in 0..10 {
+    eventually("it notices that somebody is there", async || {
         refuse().await;
-        if timeout(SHORT_PAUSE, async { tokio::join!(connect(address), refuse()) }).await.is_ok() {
-            return;
-        }
-    }
-    panic!("it does not notice that somebody is there");
+        !stays_pending(SHORT_PAUSE, async { tokio::join!(connect(address), refuse()) }).await
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]

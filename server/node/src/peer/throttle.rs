@@ -38,7 +38,7 @@ impl Throttle {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn bytes_take_their_time() {
         let start = Instant::now();
         let mut throttle = Throttle::new(1_000_000);

@@ -99,13 +99,11 @@ mod tests {
     use crate::io::CoreInput;
     use crate::mailbox::{MailboxBatch, MailboxLimits};
     use futures::FutureExt;
-
-    const HOUR: Duration = Duration::from_secs(3600);
+    use oarlock_wait::{NEVER, finished};
 
     /// Runs `waiting` in a task of its own, so that the timeout cannot make up for a lost wake-up.
     async fn completes(waiting: impl Future<Output = ()> + Send + 'static) {
-        let ended = tokio::time::timeout(Duration::from_secs(60), tokio::spawn(waiting)).await;
-        ended.expect("it is woken").expect("no panic");
+        finished("the task is woken", tokio::spawn(waiting)).await.expect("no panic");
     }
 
     #[tokio::test]
@@ -113,7 +111,7 @@ mod tests {
         let mailbox = Arc::new(Mailbox::new(MailboxLimits::default()));
         let mut waiter = InputWaiter::new(&mailbox);
         completes(async move {
-            let due = Instant::now() + HOUR;
+            let due = Instant::now() + NEVER;
             for _ in 0..200 {
                 let sender = mailbox.clone();
                 std::thread::spawn(move || sender.put_own(CoreInput::Tick));
@@ -130,7 +128,8 @@ mod tests {
         let mut waiter = InputWaiter::new(&mailbox);
         completes(async move {
             for _ in 0..2 {
-                assert!(waiter.wait(&mailbox, Instant::now() + HOUR).now_or_never().is_none());
+                assert!(waiter.wait(&mailbox, Instant::now() + NEVER).now_or_never().is_none());
+                // Not a timeout: the wait may end later.
                 let due = Instant::now() + Duration::from_millis(20);
                 waiter.wait(&mailbox, due).await;
                 assert!(Instant::now() >= due);
@@ -149,7 +148,7 @@ mod tests {
             for _ in 0..4 {
                 let sender = mailbox.clone();
                 tokio::spawn(async move { sender.put_own(CoreInput::Tick) });
-                waiter.wait(&mailbox, Instant::now() + HOUR).await;
+                waiter.wait(&mailbox, Instant::now() + NEVER).await;
                 assert_eq!(mailbox.take(MailboxBatch::default(), 0).own.len(), 1);
                 std::thread::sleep(BUSY_MAX);
             }
@@ -165,7 +164,7 @@ mod tests {
         mailbox.put_own(CoreInput::Tick);
         completes(async move {
             let other = tokio::spawn(async {});
-            waiter.wait(&mailbox, Instant::now() + HOUR).await;
+            waiter.wait(&mailbox, Instant::now() + NEVER).await;
             assert!(other.is_finished());
         })
         .await;

@@ -110,7 +110,6 @@ mod tests {
     use super::*;
     use socket2::{Domain, Socket, Type};
     use std::net::Ipv4Addr;
-    use std::time::Duration;
 
     /// A socket that listens on all addresses, but only on the loopback interface.
     fn everywhere(address: SocketAddr) -> io::Result<Datagrams> {
@@ -133,7 +132,7 @@ mod tests {
         let from = SocketAddr::new(way.from.ip().to_canonical(), way.from.port());
         assert_eq!((&buffer[..length], from), (&b"where?"[..], client.local_addr()?));
         server.answer(b"here", &way)?;
-        let length = tokio::time::timeout(Duration::from_secs(5), client.recv(&mut buffer)).await??;
+        let length = oarlock_wait::finished("the answer arrives", client.recv(&mut buffer)).await?;
         assert_eq!(&buffer[..length], b"here");
         Ok(())
     }

@@ -162,11 +162,7 @@ mod tests {
             Sockets { udp: Datagrams::new(udp).expect("IPv4"), tcp }.serve(&desk, &tasks, &logger);
         }
         // Each address takes a permit for its next connection.
-        let both = async {
-            while desk.connections().available_permits() + 2 > all {
-                tokio::task::yield_now().await;
-            }
-        };
-        timeout(PATIENCE, both).await.expect("both addresses take permits of the same limit");
+        let both = async || desk.connections().available_permits() + 2 <= all;
+        oarlock_wait::eventually("both addresses take permits of the same limit", both).await;
     }
 }

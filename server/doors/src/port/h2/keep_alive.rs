@@ -107,20 +107,20 @@ impl PingTask {
 mod tests {
     use super::*;
     use bytes::Bytes;
+    use oarlock_wait::stays_pending;
     use std::future::poll_fn;
     use tokio::io::DuplexStream;
 
     const SOON: Duration = Duration::from_millis(20);
-    const PATIENCE: Duration = Duration::from_secs(1);
 
     /// Serves a client until it counts as vanished. The client runs only if `answers` is set.
-    async fn serve(answers: bool, timeout: Duration) {
+    async fn serve(answers: bool) {
         let (near, far) = tokio::io::duplex(1 << 16);
         let (server, client) = tokio::join!(h2::server::handshake(near), h2::client::handshake(far));
         let mut server: h2::server::Connection<DuplexStream, Bytes> = server.expect("HTTP/2");
         let (_requests, client) = client.expect("HTTP/2");
         let mut client = Box::pin(client);
-        let mut keep_alive = PingTask::new(server.ping_pong().expect("not taken yet"), SOON, timeout);
+        let mut keep_alive = PingTask::new(server.ping_pong().expect("not taken yet"), SOON, SOON);
         poll_fn(|context| {
             if answers {
                 assert!(client.as_mut().poll(context).is_pending());
@@ -134,10 +134,9 @@ mod tests {
         .await;
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn only_a_client_that_does_not_answer_is_gone() {
-        tokio::time::timeout(30 * PATIENCE, serve(false, SOON)).await.expect("it is noticed");
-        let noticed = tokio::time::timeout(2 * PATIENCE, serve(true, PATIENCE)).await;
-        noticed.expect_err("it answers, again and again");
+        assert!(!stays_pending(3 * SOON, serve(false)).await, "it is noticed");
+        assert!(stays_pending(100 * SOON, serve(true)).await, "it answers, again and again");
     }
 }

@@ -22,6 +22,7 @@ use oarlock_node::mailbox::MailboxLimits;
 use oarlock_node::request::{self, MemberRequest};
 use oarlock_proto::etcd::etcdserverpb::{PutRequest, PutResponse, ResponseHeader};
 use oarlock_types::Caller;
+use oarlock_wait::PATIENCE;
 use prost::Message;
 use std::future::{Future, poll_fn};
 use std::sync::Arc;
@@ -32,7 +33,6 @@ use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const MIB: usize = 1 << 20;
 const A_WHILE: Duration = Duration::from_millis(100);
 /// Length that exceeds the windows of a client with default settings.
@@ -214,7 +214,7 @@ fn large() -> Bytes {
     encode(&PutRequest { value: vec![7; MIB].into(), ..PutRequest::default() }).expect("short")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn more_large_requests_than_there_is_room_for_get_through_one_connection() {
     const COUNT: usize = 100;
     let ledger = Ledger::new(30 * MIB);
@@ -242,7 +242,7 @@ async fn more_large_requests_than_there_is_room_for_get_through_one_connection()
     assert!(most <= bound, "{most} bytes at once, and {bound} are allowed");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_response_is_charged_while_its_client_does_not_read() {
     let ledger = &Ledger::new(96 * MIB);
     charged(ledger, &MemoryBudget::new(MemoryLimits::default()), |mut to| async move {
@@ -254,7 +254,7 @@ async fn a_response_is_charged_while_its_client_does_not_read() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn clients_that_stop_midway_hold_nobody_up() {
     let patience = Duration::from_millis(100);
     let ledger = Ledger::new(6 * MIB);
@@ -325,7 +325,7 @@ async fn give(to: &SendRequest<Bytes>, bytes: &str) -> Result<usize, String> {
     Ok(message.value.len())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn short_calls_share_the_windows_with_everything_else() {
     let mut narrow = Builder::new();
     narrow.initial_window_size(1_000).max_frame_size(20_000);
@@ -358,7 +358,7 @@ async fn short_calls_share_the_windows_with_everything_else() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn calls_that_have_begun_are_answered_when_the_connection_closes() {
     let (near, far) = tokio::io::duplex(MIB);
     let (services, closing, room) =
@@ -454,7 +454,7 @@ async fn who_reads_no_answers_can_ask_no_more() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn who_takes_a_call_back_is_not_answered_and_others_are() {
     connected(&MemoryBudget::new(MemoryLimits::default()), |to| async move {
         for _ in 0..3 {

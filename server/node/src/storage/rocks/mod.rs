@@ -346,8 +346,8 @@ mod tests {
     use super::*;
     use crate::storage::conformance;
     use crate::storage::fault_disk::TestRandom;
+    use oarlock_wait::eventually_blocking;
     use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
-    use std::time::Duration;
 
     fn put(base: &RocksBase, key: &[u8], value: &[u8]) -> StorageResult<()> {
         let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
@@ -377,11 +377,7 @@ mod tests {
         let mut removals = (0..20_u8).map(|number| (Bytes::from(vec![b'k', number]), None));
         base.write(&mut removals)?;
         base.set_low_space(true)?;
-        let deadline = std::time::Instant::now() + Duration::from_secs(20);
-        while base.size_bytes() > 1 << 20 {
-            assert!(std::time::Instant::now() < deadline, "{} bytes are left", base.size_bytes());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        eventually_blocking("the space is free", || base.size_bytes() <= 1 << 20);
         base.set_low_space(false)
     }
 
@@ -411,11 +407,7 @@ mod tests {
         set_perf_stats(PerfStatsLevel::Disable);
         assert!(passed < 10, "{passed} records were passed over");
         assert_eq!((left, base.get(&key(7))?), (vec![key(0), key(all - 1)], None));
-        let deadline = std::time::Instant::now() + Duration::from_secs(20);
-        while base.size_bytes() > full / 10 {
-            assert!(std::time::Instant::now() < deadline, "{} of {full} bytes are left", base.size_bytes());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        eventually_blocking("the space is free", || base.size_bytes() <= full / 10);
         put(&base, &key(7), b"again")?;
         assert_eq!(base.get(&key(7))?, Some(Bytes::from("again")));
         Ok(())
@@ -481,12 +473,7 @@ mod tests {
         }
         let full = base.size_bytes();
         base.write(&mut (0..events - 1).map(|number| (key(number), None)))?;
-        for _ in 0..300 {
-            if base.size_bytes() < full / 10 {
-                return Ok(());
-            }
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        panic!("{} of {full} bytes are still there", base.size_bytes());
+        eventually_blocking("the space is free", || base.size_bytes() < full / 10);
+        Ok(())
     }
 }
