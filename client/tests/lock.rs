@@ -3,32 +3,31 @@
 #[allow(dead_code, reason = "each test program uses a part of it")]
 mod fake;
 
-use fake::FakeCluster;
+use fake::{FakeCluster, skip_time};
 use futures::StreamExt;
-use oarlock_client::{Client, Error, LossCause, Session};
+use oarlock_client::{Client, Error, LossCause, Session, SessionState};
+use oarlock_wait::{NEVER, PATIENCE, eventually, finished};
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(10);
-
 async fn session(cluster: &FakeCluster) -> Session {
-    let builder = Client::builder().discover(false);
-    let client = builder.connect(cluster.urls.clone()).await.expect("it listens");
-    client.session().timeout(PATIENCE).open().await.expect("it opens")
+    session_with_timeout(cluster, NEVER).await
 }
 
-async fn soon<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.expect("not for ever")
+async fn session_with_timeout(cluster: &FakeCluster, timeout: Duration) -> Session {
+    let builder = Client::builder().discover(false).connect_timeout(PATIENCE);
+    let client = builder.connect(cluster.urls.clone()).await.expect("it listens");
+    client.with_deadline(PATIENCE).session().timeout(timeout).open().await.expect("it opens")
+}
+
+#[track_caller]
+fn soon<T>(future: impl Future<Output = T>) -> impl Future<Output = T> {
+    finished("the call returns", future)
 }
 
 /// Waits until the locks meet a condition.
 async fn until(cluster: &FakeCluster, mut holds: impl FnMut(&fake::objects::Objects) -> bool) {
-    soon(async {
-        while !cluster.with_objects(|objects| holds(objects)) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    eventually("the locks are as expected", async || cluster.with_objects(|objects| holds(objects))).await;
 }
 
 #[tokio::test]
@@ -59,12 +58,8 @@ async fn an_acquire_with_a_lost_response_is_repeated_and_granted_once() {
     cluster.faults.iter().for_each(|faults| faults.break_after.store(1, SeqCst));
     let waiting = soon(session.mutex("a").enqueue()).await.expect("it waits");
     assert_eq!(cluster.with_objects(|objects| objects.waiters("a")), 1);
-    soon(async {
-        while waiting.position() != Some(0) {
-            tokio::time::sleep(Duration::from_millis(5)).await; // a repeated response has no position
-        }
-    })
-    .await;
+    // A repeated response has no position.
+    eventually("the position is known", async || waiting.position() == Some(0)).await;
     first.release().await.expect("held");
     let second = soon(waiting.granted()).await.expect("next");
     second.release().await.expect("held");
@@ -141,7 +136,7 @@ async fn the_position_in_the_queue_is_followed_on_request() {
         let second = session.mutex("a").enqueue().await.expect("it waits");
         let third = session.mutex("a").enqueue().await.expect("it waits");
         // A long time after the claim began to wait, the initial position may be wrong.
-        tokio::time::sleep(Duration::from_millis(1_100)).await;
+        skip_time(Duration::from_millis(1_100)).await;
         assert_eq!(third.position(), None);
         drop(first);
         let mut positions = third.positions();
@@ -158,14 +153,14 @@ async fn the_position_in_the_queue_is_followed_on_request() {
 #[tokio::test]
 async fn no_token_is_returned_after_the_validity_and_the_loss_has_its_cause() {
     let cluster = FakeCluster::start(1).await;
-    let builder = Client::builder().discover(false);
-    let client = builder.connect(cluster.urls.clone()).await.expect("it listens");
-    let session = client.session().timeout(Duration::from_secs(3)).open().await.expect("it opens");
+    let session = session_with_timeout(&cluster, Duration::from_secs(60)).await;
     let hold = session.mutex("a").acquire().await.expect("free");
     cluster.faults[0].cut_off.store(true, SeqCst);
     let lost = hold.lost();
-    tokio::time::sleep(Duration::from_millis(1750)).await;
+    skip_time(session.timeout() * 2 / 3).await;
+    eventually("the session is in jeopardy", async || session.state() == SessionState::Jeopardy).await;
     assert!(hold.token().is_ok(), "it goes on through jeopardy");
+    skip_time(session.timeout() / 3).await;
     assert_eq!(soon(lost).await.cause, LossCause::Unconfirmed);
     assert!(hold.valid_for().is_zero());
     assert!(matches!(hold.token(), Err(Error::NotHeld { .. })));
@@ -177,15 +172,15 @@ async fn no_token_is_returned_after_the_validity_and_the_loss_has_its_cause() {
     assert_eq!(hold.guard(), stale, "guards are the log's to judge");
 }
 
-/// Opens a session whose validity ends soon when it is not confirmed.
+/// Opens a session that soon repeats a keep-alive which was not confirmed.
 async fn short_session(cluster: &FakeCluster) -> Session {
-    let client = session(cluster).await.client().clone();
-    client.session().timeout(Duration::from_secs(3)).open().await.expect("it opens")
+    session_with_timeout(cluster, Duration::from_secs(10)).await
 }
 
 /// Stops the confirmations of a session, and waits until its validity has ended.
 async fn end_validity(cluster: &FakeCluster, session: &Session) {
     cluster.faults[0].cut_off.store(true, SeqCst);
+    skip_time(session.timeout()).await;
     until(cluster, |_| session.valid_for().is_zero()).await;
 }
 
@@ -193,7 +188,7 @@ async fn end_validity(cluster: &FakeCluster, session: &Session) {
 #[tokio::test]
 async fn the_time_in_which_the_machine_was_suspended_counts_against_the_validity() {
     let cluster = FakeCluster::start(1).await;
-    let session = short_session(&cluster).await;
+    let session = session_with_timeout(&cluster, Duration::from_secs(3)).await;
     let hold = session.mutex("a").acquire().await.expect("free");
     let lost = tokio::spawn(hold.lost());
     tokio::task::yield_now().await;
@@ -205,6 +200,7 @@ async fn the_time_in_which_the_machine_was_suspended_counts_against_the_validity
     assert!(matches!(hold.token(), Err(Error::NotHeld { .. })));
     assert!(session.valid_for().is_zero() && session.valid_until() <= woken);
     assert_eq!(lost.await.expect("no panic").cause, LossCause::Unconfirmed);
+    // Not a timeout: the clock is paused.
     assert!(woken.elapsed() < Duration::from_millis(500), "by the paused clock: {:?}", woken.elapsed());
 }
 
@@ -249,7 +245,7 @@ async fn a_grant_that_is_held_back_ends_with_its_session() {
 async fn a_single_attempt_gives_up_a_grant_without_validity_at_its_deadline() {
     let cluster = FakeCluster::start(1).await;
     let client = session(&cluster).await.client().with_deadline(Duration::from_secs(3));
-    let session = client.session().timeout(Duration::from_secs(3)).open().await.expect("it opens");
+    let session = client.session().timeout(Duration::from_secs(10)).open().await.expect("it opens");
     end_validity(&cluster, &session).await;
     let lock = session.mutex("a").try_acquire();
     let lead = session.election("b").campaign("me").try_lead();
@@ -285,7 +281,7 @@ async fn the_longest_duration_means_no_time_limit() {
 async fn a_refused_request_reveals_the_loss_of_the_session_before_the_next_keep_alive() {
     let cluster = FakeCluster::start(1).await;
     let client = session(&cluster).await.client().clone();
-    let session = client.session().timeout(Duration::from_secs(600)).open().await.expect("it opens");
+    let session = client.session().timeout(NEVER).open().await.expect("it opens");
     let hold = session.mutex("a").acquire().await.expect("free");
     // The stream's first keep-alive has its response by the end of another round trip.
     session.put("a", "1").await.expect("written");

@@ -3,17 +3,20 @@
 #[allow(dead_code, reason = "each test program uses a part of it")]
 mod fake;
 
-use fake::FakeCluster;
+use fake::{FakeCluster, skip_time};
 use oarlock_client::{Client, Error, Session, SessionState};
+use oarlock_wait::{NEVER, PATIENCE, eventually, finished, stays_pending};
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-const TIMEOUT: Duration = Duration::from_secs(2);
-
 async fn session(cluster: &FakeCluster) -> Session {
-    let builder = Client::builder().discover(false);
+    session_with_timeout(cluster, NEVER).await
+}
+
+async fn session_with_timeout(cluster: &FakeCluster, timeout: Duration) -> Session {
+    let builder = Client::builder().discover(false).connect_timeout(PATIENCE);
     let client = builder.connect(cluster.urls.clone()).await.expect("it listens");
-    client.session().timeout(TIMEOUT).open().await.expect("it opens")
+    client.with_deadline(PATIENCE).session().timeout(timeout).open().await.expect("it opens")
 }
 
 #[tokio::test]
@@ -59,11 +62,18 @@ async fn a_member_without_a_quorum_is_left_before_the_session_is_in_danger() {
     let used =
         cluster.faults.iter().position(|faults| faults.attached.load(SeqCst) > 0).expect("one is used");
     cluster.faults[used].cut_off.store(true, SeqCst);
-    for _ in 0..30 {
-        tokio::time::sleep(TIMEOUT / 10).await;
-        assert!(session.valid_for() > Duration::ZERO, "never without validity");
-        assert!(session.valid_for() <= TIMEOUT);
+
+    let timeout = session.timeout();
+    skip_time(timeout * 7 / 20).await;
+    // The response to the keep-alive that has become due arrives before that to the second write.
+    for _ in 0..2 {
+        session.put("a", "1").await.expect("the member still takes writes");
     }
+    skip_time(timeout * 7 / 20).await;
+
+    // The rest of the validity is longer than this wait may take.
+    eventually("the session is confirmed", async || session.valid_for() > timeout / 2).await;
+    assert!(session.valid_for() <= timeout);
     assert_eq!(session.state(), SessionState::Healthy);
     assert!(cluster.faults[1 - used].attached.load(SeqCst) > 0, "it went to the other");
 }
@@ -71,30 +81,35 @@ async fn a_member_without_a_quorum_is_left_before_the_session_is_in_danger() {
 #[tokio::test]
 async fn validity_runs_out_without_confirmation_and_jeopardy_is_told() {
     let cluster = FakeCluster::start(1).await;
-    let session = session(&cluster).await;
+    let session = session_with_timeout(&cluster, Duration::from_secs(10)).await;
+    let timeout = session.timeout();
     let (told, mut jeopardy) = tokio::sync::mpsc::unbounded_channel();
     session.on_jeopardy(move |left| {
         let _ = told.send(left);
     });
     session.put("a", "1").await.expect("a healthy cluster");
     cluster.faults[0].cut_off.store(true, SeqCst);
-    let left = jeopardy.recv().await.expect("told");
-    assert!(left < TIMEOUT / 2, "{left:?}");
-    tokio::time::sleep(TIMEOUT).await;
+    // A warning that came too early would be given after the first step.
+    for _ in 0..2 {
+        skip_time(timeout / 3).await;
+        session.put("a", "1").await.expect("the member still takes writes");
+    }
+    let left = finished("jeopardy is told", jeopardy.recv()).await.expect("told");
+    assert!(left < timeout / 2, "{left:?}");
+    skip_time(timeout).await;
     assert_eq!(session.valid_for(), Duration::ZERO);
     cluster.faults[0].cut_off.store(false, SeqCst);
-    tokio::time::sleep(TIMEOUT).await;
-    assert_eq!(session.state(), SessionState::Healthy, "it was not lost after all");
+    eventually("it was not lost after all", async || session.state() == SessionState::Healthy).await;
     assert!(session.valid_for() > Duration::ZERO);
 }
 
 #[tokio::test]
 async fn a_lost_session_is_reported_by_all_its_calls() {
     let cluster = FakeCluster::start(1).await;
-    let session = session(&cluster).await;
+    let session = session_with_timeout(&cluster, Duration::from_secs(2)).await;
     let lost = session.lost();
     cluster.lose();
-    assert!(lost.await.is_some());
+    assert!(finished("a keep-alive reveals the loss", lost).await.is_some());
     assert!(matches!(session.state(), SessionState::Lost { .. }));
     assert_eq!(session.valid_for(), Duration::ZERO);
     let late = session.put("a", "1").await;
@@ -118,7 +133,7 @@ async fn refused_writes_are_repeated_while_other_frames_keep_arriving() {
     cluster.faults[0].refuse.store(6, SeqCst);
     let put = session.put("a", "1").into_future();
     tokio::pin!(put);
-    while tokio::time::timeout(Duration::from_millis(2), &mut put).await.is_err() {
+    while stays_pending(Duration::from_millis(2), &mut put).await {
         // Each call sends a frame, as a busy watch does.
         cluster.with_objects(|_| ());
     }
@@ -130,13 +145,9 @@ async fn a_session_is_kept_alive_while_it_attaches_but_not_in_another_timeline()
     let cluster = FakeCluster::start(1).await;
     cluster.faults[0].lags.store(true, SeqCst);
     cluster.faults[0].cluster_id.store(2, SeqCst);
-    let session = session(&cluster).await;
+    let session = session_with_timeout(&cluster, Duration::from_secs(2)).await;
     for expected in [SessionState::Jeopardy, SessionState::Healthy] {
-        let deadline = std::time::Instant::now() + 15 * TIMEOUT;
-        while session.state() != expected {
-            assert!(std::time::Instant::now() < deadline, "the session is never {expected:?}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        eventually(&format!("the session is {expected:?}"), async || session.state() == expected).await;
         cluster.faults[0].cluster_id.store(0, SeqCst);
     }
 }

@@ -96,6 +96,13 @@ impl FakeCluster {
     }
 }
 
+/// Moves tokio's clock forward. It does not stay paused, because it would then also skip the waits for sockets.
+pub async fn skip_time(duration: std::time::Duration) {
+    tokio::time::pause();
+    tokio::time::advance(duration).await;
+    tokio::time::resume();
+}
+
 fn error(code: v1::ErrorCode, certainty: v1::Certainty) -> v1::Error {
     let message = format!("{code:?}");
     v1::Error { code: code.into(), certainty: certainty.into(), message, ..v1::Error::default() }
