@@ -11,12 +11,12 @@ use oarlock_types::command::{KeyRange, KvOp, KvPut, KvTxn, RangeQuery, ReplyBody
 use oarlock_types::lock::{LockClaim, LockOp};
 use oarlock_types::site::SiteId;
 use oarlock_types::{Caller, Command, CommandReply, Index, Query, Revision, SessionId};
+use oarlock_wait::eventually_blocking;
 use serde_json::{Value, json};
 use slog::Logger;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 const FROM: &str = "::ffff:10.0.0.7";
 
@@ -193,13 +193,11 @@ fn logins_name_the_user_only_if_there_is_one() {
 
 /// Writes records until a file has one.
 fn wait_for(path: &Path, log: &Log) {
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while !std::fs::read_to_string(path).is_ok_and(|text| !text.is_empty()) {
-        assert!(Instant::now() < deadline, "nothing comes to {path:?}");
+    eventually_blocking("the file has a record", || {
         log.audit.login(None, None, Ok(()));
         log.audit.flush();
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        std::fs::read_to_string(path).is_ok_and(|text| !text.is_empty())
+    });
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! Tests the planner of shard pools in a cluster of three members: the leader assigns shards, moves them when members
 //! join, drain and leave, and a new leader continues.
 
+mod members;
+
 use bytes::Bytes;
 use oarlock_base::config::{Config, Settings};
 use oarlock_base::net::ports;
 use oarlock_node::handle::Handle;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, RaftRole, Refusal, WriteRequest};
+use oarlock_node::request::{Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
 use oarlock_node::storage::data_dir::DataDir;
 use oarlock_server::start::RunningServer;
 use oarlock_types::command::{OpenSession, QueryReply};
@@ -14,12 +16,12 @@ use oarlock_types::pool::{
     ShardToken,
 };
 use oarlock_types::{Caller, Command, Query, SessionId};
+use oarlock_wait::PATIENCE;
 use slog::{Logger, o};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(30);
 const SHARDS: u32 = 24;
 
 fn settings(dir: &Path, ports: &[u16], place: usize) -> Settings {
@@ -31,7 +33,8 @@ fn settings(dir: &Path, ports: &[u16], place: usize) -> Settings {
         listen_peer_urls: Some(format!("http://127.0.0.1:{}", ports[place])),
         initial_cluster: Some(members.collect::<Vec<_>>().join(",")),
         heartbeat_interval: Some(50),
-        election_timeout: Some(500),
+        // A stall of the machine changes no leader.
+        election_timeout: Some(10_000),
         reserve_disk_bytes: Some(1 << 20),
         ..Settings::default()
     }
@@ -164,13 +167,9 @@ async fn the_leader_plans_pools_whoever_it_is() {
     pool.join(2).await;
     pool.serve_until(&[(1, 12), (2, 12)], false).await;
 
-    let leads = |member: &RunningServer| member.node.handle().status_now().role == RaftRole::Leader;
-    let leader = members.iter().position(leads).expect("somebody leads");
-    let mut gone = members.swap_remove(leader);
+    let leader = members::leader(&members).await;
     pool.handles.swap_remove(leader);
-    gone.node.shut_down();
-    let ending = gone.node.ended().await;
-    gone.close(ending).await;
+    members::stop(members.swap_remove(leader)).await;
 
     pool.join(3).await;
     pool.serve_until(&[(1, 8), (2, 8), (3, 8)], false).await;
@@ -180,11 +179,5 @@ async fn the_leader_plans_pools_whoever_it_is() {
     pool.act(PoolOp::Leave { pool: name(), instance: instance(2), session: SessionId(2) }).await;
     pool.serve_until(&[(3, 24)], true).await;
 
-    for mut member in members {
-        member.node.shut_down();
-        // When only one of the three members is left, it has no member to which it can hand over the leadership.
-        if let Ok(ending) = tokio::time::timeout(Duration::from_secs(5), member.node.ended()).await {
-            member.close(ending).await;
-        }
-    }
+    members::stop_all(members).await;
 }

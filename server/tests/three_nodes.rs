@@ -1,5 +1,8 @@
 //! Tests of three members in one process, with real sockets and disks.
 
+mod members;
+
+use members::{stop, stop_all};
 use oarlock_base::config::{Config, Settings};
 use oarlock_base::net::ports;
 use oarlock_node::runtime::ExitReason;
@@ -9,13 +12,12 @@ use oarlock_proto::v1::cluster_client::ClusterClient;
 use oarlock_proto::v1::kv_client::KvClient;
 use oarlock_proto::v1::maintenance_client::MaintenanceClient;
 use oarlock_server::start::RunningServer;
+use oarlock_wait::{PATIENCE, eventually, finished};
 use slog::{Drain, Logger, o};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tonic::transport::Channel;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Returns a logger, which writes only if `OARLOCK_TEST_LOG` is set.
 fn logger() -> Logger {
@@ -37,9 +39,11 @@ fn settings(dir: &Path, name: &str, peer: u16, runtime: &str) -> Settings {
         listen_client_urls: Some("http://127.0.0.1:0".into()),
         listen_peer_urls: Some(format!("http://127.0.0.1:{peer}")),
         heartbeat_interval: Some(50),
-        election_timeout: Some(500),
+        // A stall of the machine changes no leader.
+        election_timeout: Some(10_000),
         runtime: Some(runtime.into()),
         reserve_disk_bytes: Some(1 << 20),
+        log_segment_bytes: Some(4 << 20),
         ..Settings::default()
     }
 }
@@ -56,12 +60,6 @@ fn founder(dir: &Path, ports: &[u16], place: usize, runtime: &str) -> Settings {
 async fn start(settings: Settings) -> RunningServer {
     let config = Config::from_settings(settings, DataDir::has_member).expect("good settings");
     RunningServer::start(&config, &logger()).await.expect("started")
-}
-
-async fn stop(mut member: RunningServer) -> ExitReason {
-    member.node.shut_down();
-    let ending = tokio::time::timeout(PATIENCE, member.node.ended()).await.expect("ends in time");
-    member.close(ending).await
 }
 
 async fn channel(address: SocketAddr) -> Channel {
@@ -106,15 +104,6 @@ async fn get(kv: &mut KvClient<Channel>, key: &str) -> Option<String> {
     }
 }
 
-/// Waits until a condition holds for a member.
-async fn wait_until(member: &RunningServer, what: &str, holds: impl Fn(&RunningServer) -> bool) {
-    let begun = Instant::now();
-    while !holds(member) {
-        assert!(begun.elapsed() < PATIENCE, "{what}: {:?}", member.node.handle().status_now());
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-}
-
 async fn http_get(address: SocketAddr, path: &str) -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut stream = tokio::net::TcpStream::connect(address).await.expect("connected");
@@ -130,10 +119,10 @@ async fn serve_and_survive(runtime: &'static str) {
     let ports = ports::free(3);
     let mut members = Vec::new();
     for place in 0..3 {
-        members.push(Some(start(founder(dir.path(), &ports, place, runtime)).await));
+        members.push(start(founder(dir.path(), &ports, place, runtime)).await);
     }
     let mut clients = Vec::new();
-    for member in members.iter().flatten() {
+    for member in &members {
         clients.push(client(member).await);
     }
     // Every member accepts writes and linearizable reads.
@@ -142,25 +131,16 @@ async fn serve_and_survive(runtime: &'static str) {
         assert_eq!(get(&mut clients[(place + 1) % 3], &format!("key{place}")).await.as_deref(), Some("one"));
     }
     // The other two continue without the leader.
-    let leads = |member: &Option<RunningServer>| {
-        member.as_ref().is_some_and(|member| {
-            let status = member.node.handle().status_now();
-            status.leader == status.node
-        })
-    };
-    let leader = members.iter().position(leads).expect("somebody leads");
-    let stopped = members[leader].take().expect("it runs");
-    assert_eq!(stop(stopped).await, ExitReason::Stopped);
+    let leader = members::leader(&members).await;
+    assert_eq!(stop(members.remove(leader)).await, ExitReason::Stopped);
     let other = (leader + 1) % 3;
     put(&mut clients[other], "key0", "two").await;
     // A restarted member catches up.
     let back = start(founder(dir.path(), &ports, leader, runtime)).await;
     let mut kv = client(&back).await;
     assert_eq!(get(&mut kv, "key0").await.as_deref(), Some("two"));
-    members[leader] = Some(back);
-    for member in members.into_iter().flatten() {
-        stop(member).await;
-    }
+    members.push(back);
+    stop_all(members).await;
 }
 
 #[tokio::test(flavor = "current_thread")]
@@ -224,10 +204,10 @@ async fn a_member_joins_by_snapshot_and_is_removed() {
     let mut kv = client(&first).await;
     // More than one segment of the log, because whole segments are removed.
     let large = "x".repeat(1 << 20);
-    for turn in 0..140 {
+    for turn in 0..24 {
         put(&mut kv, &format!("key{}", turn % 10), &large).await;
     }
-    wait_until(&first, "the log is cut", |member| member.node.handle().status_now().first > 2).await;
+    eventually("the log is cut", async || first.node.handle().status_now().first > 2).await;
     let joining = Settings {
         join: Some(format!("http://{}", first.client_addresses[0])),
         ..short_log(settings(dir.path(), "second", free_port(), "compact"))
@@ -235,8 +215,8 @@ async fn a_member_joins_by_snapshot_and_is_removed() {
     let mut second = start(joining).await;
     let mut second_kv = client(&second).await;
     assert_eq!(get(&mut second_kv, "key0").await, Some(large));
-    wait_until(&first, "it becomes a voter", |member| {
-        let members = &member.node.handle().status_now().members;
+    eventually("it becomes a voter", async || {
+        let members = &first.node.handle().status_now().members;
         members.len() == 2 && members.iter().all(|member| !member.learner)
     })
     .await;
@@ -244,7 +224,7 @@ async fn a_member_joins_by_snapshot_and_is_removed() {
     let request = v1::RemoveMemberRequest { id: second.node.handle().local_member().node.get() };
     let mut cluster = ClusterClient::new(channel(first.client_addresses[0]).await);
     cluster.remove_member(request).await.expect("removed");
-    let ending = tokio::time::timeout(PATIENCE, second.node.ended()).await.expect("it hears of it");
+    let ending = finished("it hears of it", second.node.ended()).await;
     assert_eq!(second.close(ending).await, ExitReason::Removed);
     assert_eq!(get(&mut kv, "after").await.as_deref(), Some("joining"));
     stop(first).await;
