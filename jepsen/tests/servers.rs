@@ -7,7 +7,7 @@ use oarlock_faults::net::{self, PrivateNamespaces, enter_private};
 use oarlock_jepsen::cluster::{
     LOGGED_AT_FINAL_STOP, LOGGED_AT_PANIC, LOGGED_AT_REBUILD, LOGGED_AT_REFUSED_START,
 };
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE, binary};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, binary, eventually_blocking};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use std::path::Path;
@@ -118,12 +118,10 @@ fn a_server_keeps_what_it_acknowledged() {
             // On a busy machine, the round lasts until it has something to lose.
             let begun = Instant::now();
             let count_min = acknowledged.len() + 3;
-            while begun.elapsed() < Duration::from_millis(1500) || acknowledged.len() < count_min {
-                assert!(begun.elapsed() < PATIENCE, "the member takes no writes in round {round}");
-                if let Ok(Some(key)) = done.recv_timeout(Duration::from_millis(10)) {
-                    acknowledged.push(key);
-                }
-            }
+            eventually_blocking("the member takes writes", || {
+                acknowledged.extend(done.try_iter().flatten());
+                begun.elapsed() >= Duration::from_millis(1500) && acknowledged.len() >= count_min
+            });
 
             let survival = [
                 Survival::Nothing,
@@ -159,6 +157,8 @@ fn a_server_lives_on_when_its_clock_jumps() {
         for at in 0..20 {
             oarlock.text(&["put", &at.to_string(), "w"]);
         }
+        let is_right = || std::fs::read_to_string(dir.join("clock")).unwrap().trim() == "+0.000";
+        eventually_blocking("the clock jumps back", is_right);
         assert!(strobe.stop().unwrap() > 1);
         clock.set_offset(7_200_000).unwrap();
         let log = server.stop();

@@ -59,7 +59,12 @@ mod tests {
         let journal =
             Journal::create(file.path(), &oarlock_faults::testing::header()).expect("it is writable");
         noted(&journal, async {}).await;
-        noted(&journal, sleep(STALLED * 2)).await;
+        // The second timer starts only after the first has fired, which is after the stall was noticed.
+        let slow = async {
+            sleep(STALLED * 2).await;
+            sleep(EVERY).await;
+        };
+        noted(&journal, slow).await;
         journal.flush().expect("it is writable");
         let history = History::read(file.path()).expect("it was just written");
         let [stall] = history.faults.as_slice() else { panic!("{:?}", history.faults) };

@@ -138,6 +138,7 @@ pub(super) fn valid_until(journal: &Journal, valid_for: impl FnOnce() -> Duratio
 #[cfg(test)]
 mod tests {
     use super::*;
+    use oarlock_test_cluster::{eventually, stays_pending};
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
     use tokio::sync::watch;
@@ -150,22 +151,23 @@ mod tests {
     async fn a_life_takes_with_it_what_it_began() {
         let directory = tempfile::tempdir().expect("a directory");
         let (stop, over) = watch::channel(false);
-        let (begun, done) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
-        let counts = (begun.clone(), done.clone());
+        let begun = Arc::new(AtomicU64::new(0));
+        let counted = begun.clone();
         let client = lives(context(&directory, over), async move |_context: &mut WorkloadContext| {
-            let done = counts.1.clone();
+            // Only the test, this closure, and the tasks that lives leave behind hold the counter.
+            assert_eq!(Arc::strong_count(&counted), 2, "a task of an earlier life still exists");
+            let held = counted.clone();
             tokio::spawn(async move {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-                done.fetch_add(1, Relaxed);
+                let _held = held;
+                std::future::pending::<()>().await;
             });
-            if counts.0.fetch_add(1, Relaxed) == 9 {
+            tokio::task::yield_now().await;
+            if counted.fetch_add(1, Relaxed) == 9 {
                 stop.send_replace(true);
             }
         });
         client.await;
         assert_eq!(begun.load(Relaxed), 10, "one life after another, until it is over");
-        tokio::time::sleep(Duration::from_millis(60)).await;
-        assert_eq!(done.load(Relaxed), 0);
     }
 
     #[tokio::test]
@@ -182,10 +184,10 @@ mod tests {
                     ticks.fetch_add(1, Relaxed);
                 }
             });
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            eventually("the task runs", async || counted.load(Relaxed) > 0).await;
             let before = counted.load(Relaxed);
             freeze(context, Duration::from_millis(100), 1.0);
-            assert!(before > 0 && counted.load(Relaxed) == before, "{before}");
+            assert_eq!(counted.load(Relaxed), before);
             stop.send_replace(true);
         });
         client.await;
@@ -202,13 +204,8 @@ mod tests {
             let _held = &held;
             std::future::pending::<()>().await;
         });
-        assert!(tokio::time::timeout(Duration::from_millis(20), client).await.is_err());
-        let gone = async {
-            while Arc::strong_count(&alive) > 1 {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(10), gone).await.expect("its thread ends");
+        assert!(stays_pending(Duration::from_millis(20), client).await);
+        eventually("its thread ends", async || Arc::strong_count(&alive) == 1).await;
         drop(stop);
     }
 }

@@ -132,8 +132,8 @@ pub fn probe() -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use oarlock_wait::eventually_blocking;
     use std::process::Stdio;
-    use std::time::{Duration, Instant};
 
     fn sleeper() -> Command {
         let mut command = command("sleep");
@@ -148,11 +148,9 @@ mod tests {
         let mut child = host.spawn(sleeper()).unwrap();
         // The process is tied to the host once setpriv has become the program.
         let comm = format!("/proc/{}/comm", child.id());
-        let until = Instant::now() + Duration::from_secs(20);
-        while std::fs::read_to_string(&comm).unwrap().trim() != "sleep" {
-            assert!(Instant::now() < until, "setpriv did not become the program");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        eventually_blocking("setpriv becomes the program", || {
+            std::fs::read_to_string(&comm).unwrap().trim() == "sleep"
+        });
         assert!(child.try_wait().unwrap().is_none());
         drop(host);
         let status = child.wait().unwrap();

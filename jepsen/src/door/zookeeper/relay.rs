@@ -62,6 +62,7 @@ async fn carry(mut client: TcpStream, mut server: TcpStream) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use oarlock_test_cluster::eventually;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     #[tokio::test]
@@ -81,12 +82,10 @@ mod tests {
         assert_eq!(&words, b"imok");
 
         // A process that another test is starting has a copy of the relay's socket for a moment.
-        let refused = async {
-            while TcpStream::connect(here).await.is_ok() {
-                tokio::time::sleep(CONNECT / 10).await;
-            }
-        };
-        assert!(timeout(30 * CONNECT, refused).await.is_ok(), "the relay accepts further connections");
+        eventually("the relay accepts no further connection", async || {
+            TcpStream::connect(here).await.is_err()
+        })
+        .await;
         drop(client);
         assert_eq!(server.read(&mut words).await.unwrap(), 0, "the server was not told of the end");
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use oarlock_faults::history::History;
-use oarlock_test_cluster::Cluster;
+use oarlock_test_cluster::{Cluster, PATIENCE, finished};
 
 /// Its owners ask for a token only once, as if they then waited for a write.
 const BUSY: PoolSettings = PoolSettings {
@@ -12,7 +12,6 @@ const BUSY: PoolSettings = PoolSettings {
     write_probability: 0.0,
     answer_probability: 1.0,
 };
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Lets the only member of a pool own all shards, and then end in this way. Returns for each shard whether the history
 /// says that its term lasted beyond the beginning of that end.
@@ -24,7 +23,7 @@ async fn terms_outlast(end: WorkerEnd) -> Vec<bool> {
 
     let client = Client::builder().connect(cluster.endpoints()).await.unwrap();
     client.pools().create(BUSY.name, Shards::Slots(BUSY.shards), Policy::default()).await.unwrap();
-    let session = library::open(&mut context, &client, TIMEOUT).await.unwrap();
+    let session = library::open(&mut context, &client, PATIENCE).await.unwrap();
     let mut member = join(&mut context, &BUSY, &session, "only").await.unwrap();
     let mut owned = OwnedShards::new(&context, &BUSY, client, member.handle(), "only".into(), Arc::default());
     let own_all = async {
@@ -32,13 +31,13 @@ async fn terms_outlast(end: WorkerEnd) -> Vec<bool> {
             serve(&mut member, &mut owned, &mut context).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, own_all).await.unwrap();
+    finished("the member owns all shards", own_all).await;
     // The owners' tasks run on this thread, and need one turn for their tokens.
     tokio::time::sleep(Duration::from_millis(10)).await;
 
     let ends_at = journal.now();
     if end == WorkerEnd::HandOver {
-        hand_over(&mut member, &mut owned, &mut context, TIMEOUT).await;
+        hand_over(&mut member, &mut owned, &mut context, PATIENCE).await;
     }
     owned.end_all(TenureEnd::Stopped).await;
 

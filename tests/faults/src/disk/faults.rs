@@ -315,7 +315,9 @@ mod tests {
         injector.update(|faults| faults.stall = Stall::Syncs);
         let waiting = injector.clone();
         let sync = std::thread::spawn(move || waiting.admit_sync(0));
-        std::thread::sleep(Duration::from_millis(60));
+        oarlock_wait::eventually_blocking("the sync is held", || injector.counts().held == 1);
+        // A stall must outlast the intervals at which the request looks up.
+        std::thread::sleep(LOOK_INTERVAL * 3);
         assert!(!sync.is_finished());
         assert!(injector.admit(0, DiskAccess::Write).is_ok());
         injector.update(|faults| faults.stall = Stall::Nothing);

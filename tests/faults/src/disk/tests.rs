@@ -3,6 +3,7 @@
 use super::{Counts, Durable, Faults, MountedDisk, Stall, Survival, SyncError, probe};
 use crate::net::enter_private;
 use nix::fcntl::{FallocateFlags, fallocate};
+use oarlock_wait::eventually_blocking;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use std::fs::{self, File};
@@ -322,11 +323,10 @@ fn a_slow_disk_is_slow_in_syncs() {
         let delay = Duration::from_secs(1);
         disk.update(|faults| faults.sync_delay = delay);
         let file = File::create(at.join("file")).unwrap();
-        let began = Instant::now();
         file.write_all_at(&[1; 100], 0).unwrap();
-        let written = began.elapsed();
+        assert_eq!(disk.counts().held, 0, "only syncs wait");
+        let began = Instant::now();
         file.sync_data().unwrap();
-        assert!(written < delay / 2, "{written:?}");
         assert!(began.elapsed() >= delay);
     });
 }
@@ -336,23 +336,18 @@ fn a_slow_disk_is_slow_in_syncs() {
 fn a_stalled_disk_does_not_hold_a_killed_process() {
     on_a_disk(Durable::WithJournal, |disk, at| {
         for stall in [Stall::Syncs, Stall::Everything] {
+            let held_before = disk.counts().held;
             disk.update(|faults| faults.stall = stall);
             let mut writer = Command::new("dd")
                 .args(["if=/dev/zero", "bs=4096", "count=4", "conv=fsync", "status=none"])
                 .arg(format!("of={}", at.join("file").display()))
                 .spawn()
                 .unwrap();
-            let until = Instant::now() + Duration::from_secs(20);
-            while disk.counts().held == 0 {
-                assert!(Instant::now() < until, "nothing was held");
-                std::thread::sleep(Duration::from_millis(5));
-            }
+            eventually_blocking("a request is held", || disk.counts().held > held_before);
             std::thread::sleep(Duration::from_millis(50));
             assert!(writer.try_wait().unwrap().is_none());
             writer.kill().unwrap();
-            let began = Instant::now();
-            writer.wait().unwrap();
-            assert!(began.elapsed() < Duration::from_secs(10));
+            eventually_blocking("the killed process ends", || writer.try_wait().unwrap().is_some());
             disk.heal();
         }
     });

@@ -3,10 +3,11 @@
 use super::*;
 use crate::check::Judgement;
 use crate::testing::HistoryBuilder;
+use oarlock_wait::PATIENCE;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::json;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// Returns a history of simultaneous transactions, each by a process of its own.
 fn concurrent(transactions: &[Value]) -> HistoryBuilder {
@@ -236,5 +237,5 @@ fn a_long_history_takes_seconds() {
     let began = Instant::now();
     let verdict = Append.judge(&history);
     assert_eq!(verdict.judgement, Judgement::Valid, "{verdict:?}");
-    assert!(began.elapsed() < Duration::from_secs(60), "{:?}", began.elapsed());
+    assert!(began.elapsed() < PATIENCE, "{:?}", began.elapsed());
 }

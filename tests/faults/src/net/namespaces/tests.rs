@@ -1,13 +1,13 @@
 //! Tests with real packets in a real network of namespaces. They are skipped if the machine does not allow namespaces.
 
 use crate::net::{Counts, FaultyNetwork, Layout, Link, LinkEndpoint, enter_private, probe};
+use oarlock_wait::{PATIENCE, eventually_blocking};
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const N0: LinkEndpoint = LinkEndpoint::Node(0);
 const N1: LinkEndpoint = LinkEndpoint::Node(1);
 
@@ -61,6 +61,7 @@ fn next(stream: &mut TcpStream) -> u8 {
 }
 
 fn hears_nothing(stream: &mut TcpStream, time: Duration) {
+    // Not a timeout: it is meant to elapse.
     stream.set_read_timeout(Some(time)).unwrap();
     let heard = stream.read(&mut [0]);
     assert!(matches!(&heard, Err(error) if error.kind() == ErrorKind::WouldBlock), "{heard:?}");
@@ -96,17 +97,17 @@ fn a_client_is_known_by_its_address() {
         network.links().cut(&[(client, N0)]);
         let address = SocketAddr::from((network.reached_at(0), 7000));
         let listener = network.host(0).run(move || TcpListener::bind(address)).unwrap().unwrap();
-        let dial = |endpoint: LinkEndpoint| {
+        let dial = |endpoint: LinkEndpoint, timeout: Duration| {
             let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
             socket.bind(&SocketAddr::from((network.address(endpoint), 0)).into()).unwrap();
-            socket.connect_timeout(&address.into(), ms(300))
+            socket.connect_timeout(&address.into(), timeout)
         };
-        dial(LinkEndpoint::Client(0)).unwrap();
+        dial(LinkEndpoint::Client(0), PATIENCE).unwrap();
         assert_eq!(listener.accept().unwrap().1.ip(), network.address(LinkEndpoint::Client(0)));
-        assert_eq!(dial(client).unwrap_err().kind(), ErrorKind::TimedOut);
-        assert!(network.links().counts(client, N0).cut > 0);
+        assert_eq!(dial(client, ms(300)).unwrap_err().kind(), ErrorKind::TimedOut);
+        eventually_blocking("the packet is dropped", || network.links().counts(client, N0).cut > 0);
         network.links().mend();
-        dial(client).unwrap();
+        dial(client, PATIENCE).unwrap();
     });
 }
 
@@ -118,10 +119,10 @@ fn what_was_sent_during_a_cut_comes_after_it() {
         pass(&mut a, &mut b, 1);
         network.links().cut(&[(N0, N1), (N1, N0)]);
         a.write_all(&[2]).unwrap();
+        eventually_blocking("the packet is dropped", || network.links().counts(N0, N1).cut > 0);
         hears_nothing(&mut b, ms(300));
         network.links().mend();
         assert_eq!(next(&mut b), 2);
-        assert!(network.links().counts(N0, N1).cut > 0);
         pass(&mut b, &mut a, 3);
     });
 }
@@ -143,13 +144,13 @@ fn a_cut_can_be_one_way() {
 }
 
 #[test]
-#[ignore = "needs user namespaces"]
+#[ignore = "needs a quiet machine"]
 fn a_cut_takes_what_is_on_its_way() {
     on_a_network(|network| {
         let (mut a, mut b) = connect(network);
         network.links().update(N0, N1, |link| link.delay = ms(200));
         a.write_all(&[1]).unwrap();
-        std::thread::sleep(ms(20));
+        eventually_blocking("the packet is under way", || network.links().counts(N0, N1).delayed > 0);
         network.links().update(N0, N1, |link| *link = Link { cut: true, ..Link::default() });
         hears_nothing(&mut b, ms(400));
         network.links().mend();
@@ -158,7 +159,7 @@ fn a_cut_takes_what_is_on_its_way() {
 }
 
 #[test]
-#[ignore = "needs user namespaces"]
+#[ignore = "needs a quiet machine"]
 fn a_delay_is_one_way_and_exact() {
     on_a_network(|network| {
         let (mut a, mut b) = connect(network);
@@ -172,7 +173,7 @@ fn a_delay_is_one_way_and_exact() {
 }
 
 #[test]
-#[ignore = "needs user namespaces"]
+#[ignore = "needs a quiet machine"]
 fn a_rate_is_kept() {
     on_a_network(|network| {
         let (mut a, mut b) = connect(network);

@@ -1,12 +1,12 @@
 //! Tests with real connections through the proxies.
 
 use crate::net::{FaultyNetwork, Layout, Link, LinkEndpoint};
+use oarlock_wait::{NEVER, PATIENCE, eventually_blocking};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 const PORT: u16 = 7000;
-const PATIENCE: Duration = Duration::from_secs(60);
 const N0: LinkEndpoint = LinkEndpoint::Node(0);
 const N1: LinkEndpoint = LinkEndpoint::Node(1);
 
@@ -45,17 +45,14 @@ fn pass(from: &mut TcpStream, to: &mut TcpStream) -> Duration {
     began.elapsed()
 }
 
-/// Waits until a piece was counted, which happens after it was written, and perhaps after it was read. Returns `false`
-/// after a timeout.
-fn is_counted(network: &FaultyNetwork, from: LinkEndpoint, to: LinkEndpoint) -> bool {
-    let until = Instant::now() + PATIENCE;
-    while network.links().counts(from, to).delivered == 0 && Instant::now() < until {
-        std::thread::sleep(ms(1));
-    }
-    network.links().counts(from, to).delivered > 0
+/// Waits until a piece was counted, which happens after it was written, and perhaps after it was read.
+#[track_caller]
+fn wait_until_counted(network: &FaultyNetwork, from: LinkEndpoint, to: LinkEndpoint) {
+    eventually_blocking("a piece is counted", || network.links().counts(from, to).delivered > 0);
 }
 
 fn hears_nothing(stream: &mut TcpStream) {
+    // Not a timeout: it is meant to elapse.
     stream.set_read_timeout(Some(ms(200))).unwrap();
     assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -70,7 +67,8 @@ fn a_node_is_known_by_its_address() {
     assert_eq!(from.ip(), network.address(N0));
     pass(&mut a, &mut b);
     pass(&mut b, &mut a);
-    assert!(is_counted(&network, N0, N1) && is_counted(&network, N1, N0));
+    wait_until_counted(&network, N0, N1);
+    wait_until_counted(&network, N1, N0);
     assert_eq!(network.links().total().faults(), 0);
     drop(a);
     assert_eq!(b.read(&mut [0]).unwrap(), 0, "the end is carried too");
@@ -85,7 +83,7 @@ fn a_node_is_known_by_its_process() {
     command.args(["-c", &script]);
     let mut child = network.host(0).spawn(command).unwrap();
     accept(&listener).read_exact(&mut [0]).unwrap();
-    assert!(is_counted(&network, N0, N1));
+    wait_until_counted(&network, N0, N1);
     child.kill().unwrap();
     child.wait().unwrap();
 }
@@ -99,6 +97,7 @@ fn a_cut_holds_one_direction_and_refuses_new_connections() {
     pass(&mut a, &mut b);
     network.links().cut(&[(N0, N1)]);
     a.write_all(&[1]).unwrap();
+    eventually_blocking("the piece is held back", || network.links().counts(N0, N1).cut > 0);
     hears_nothing(&mut b);
     pass(&mut b, &mut a);
     let mut refused = dial(&network, N0);
@@ -116,8 +115,9 @@ fn a_delay_is_one_way() {
     let mut a = dial(&network, N0);
     let mut b = accept(&listener);
     network.links().update(N0, N1, |link| link.delay = ms(80));
-    let (slow, quick) = (pass(&mut a, &mut b), pass(&mut b, &mut a));
-    assert!(slow >= ms(80) && quick < ms(70), "{slow:?} {quick:?}");
+    assert!(pass(&mut a, &mut b) >= ms(80));
+    network.links().update(N0, N1, |link| link.delay = NEVER);
+    pass(&mut b, &mut a);
 }
 
 #[test]

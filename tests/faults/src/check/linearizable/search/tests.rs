@@ -2,10 +2,11 @@
 
 use super::*;
 use crate::check::linearizable::register::{Action, Content, Register, State};
+use oarlock_wait::PATIENCE;
 use proptest::prelude::*;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 fn event<A>(invoked: u64, returned: u64, action: A) -> Event<A> {
     Event { invoked, returned: (returned > 0).then_some(returned), action }
@@ -257,7 +258,7 @@ fn a_long_history_takes_seconds() {
         panic!("nobody wrote -1")
     };
     assert_eq!((witness.explained.len(), witness.stuck), (100_000, vec![100_000]));
-    assert!(began.elapsed() < Duration::from_secs(60), "{:?}", began.elapsed());
+    assert!(began.elapsed() < PATIENCE, "{:?}", began.elapsed());
 }
 
 #[test]
