@@ -156,6 +156,16 @@ impl Node {
         self.life = Life::Paused;
     }
 
+    /// Returns whether the operating system reports the process as stopped by a signal.
+    pub fn is_paused(&self) -> bool {
+        self.process.is_paused()
+    }
+
+    /// Returns whether the process gets its time from the node's own clock.
+    pub fn reads_its_clock(&self) -> bool {
+        self.clock.as_ref().zip(self.pid()).is_some_and(|(clock, process)| clock.is_read_by(process))
+    }
+
     /// Resumes the process by SIGCONT.
     pub fn resume(&mut self) {
         self.process.signal(Signal::SIGCONT);

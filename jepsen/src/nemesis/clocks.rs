@@ -1,6 +1,6 @@
 //! Faults of clocks: a node's clock jumps once, jumps back and forth, or runs fast or slow.
 
-use super::{Fault, FaultEnvironment, FaultKind, Requirement};
+use super::{Effect, Fault, FaultEnvironment, FaultKind, Requirement};
 use crate::cluster::Kind;
 use futures::future::LocalBoxFuture;
 use oarlock_faults::clock::{Clock, DRIFT_MAX, Strobe};
@@ -53,6 +53,7 @@ fn offset(environment: &mut FaultEnvironment) -> i64 {
 #[derive(Default)]
 struct Jump {
     clock: Option<Clock>,
+    effect: Effect,
 }
 
 impl Fault for Jump {
@@ -65,14 +66,17 @@ impl Fault for Jump {
             let by = offset(environment);
             clock.set_offset(by).map_err(|error| error.to_string())?;
             self.clock = Some(clock);
+            self.effect = Effect::of("jumps", environment.cluster.nodes[number].reads_its_clock());
             Ok(json!({ "node": environment.names(&[number]), "by_ms": by }))
         })
     }
 
-    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
-            let cleared = self.clock.take().map(|clock| clock.clear());
-            json!(cleared.and_then(Result::err).map(|error| error.to_string()))
+            if let Some(Err(error)) = self.clock.take().map(|clock| clock.clear()) {
+                eprintln!("a clock stays wrong: {error}");
+            }
+            std::mem::take(&mut self.effect)
         })
     }
 }
@@ -80,6 +84,8 @@ impl Fault for Jump {
 #[derive(Default)]
 struct Strobing {
     strobe: Option<Strobe>,
+    /// True if the server reads the clock that jumps.
+    is_read: bool,
 }
 
 impl Fault for Strobing {
@@ -92,15 +98,16 @@ impl Fault for Strobing {
             let by = offset(environment);
             let period = Duration::from_millis(environment.chance.random_range(20..800));
             self.strobe = Some(clock.strobe(by, period).map_err(|error| error.to_string())?);
+            self.is_read = environment.cluster.nodes[number].reads_its_clock();
             let period_ms = u64::try_from(period.as_millis()).unwrap_or(0);
             Ok(json!({ "node": environment.names(&[number]), "by_ms": by, "period_ms": period_ms }))
         })
     }
 
-    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
-            let stopped = self.strobe.take().map(Strobe::stop);
-            json!({ "jumps": stopped.and_then(Result::ok) })
+            let jumps = self.strobe.take().and_then(|strobe| strobe.stop().ok()).unwrap_or(0);
+            if self.is_read { Effect::of("jumps", jumps) } else { Effect::default() }
         })
     }
 }
@@ -132,15 +139,15 @@ impl Fault for Drift {
         })
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
-            if let Some((number, right)) = self.node.take() {
-                let node = &mut environment.cluster.nodes[number];
-                node.kill();
-                node.clock = right;
-                environment.start(number);
-            }
-            Value::Null
+            let Some((number, right)) = self.node.take() else { return Effect::default() };
+            let node = &mut environment.cluster.nodes[number];
+            let effect = Effect::of("drifted", node.reads_its_clock());
+            node.kill();
+            node.clock = right;
+            environment.start(number);
+            effect
         })
     }
 }

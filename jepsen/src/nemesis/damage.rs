@@ -4,7 +4,7 @@
 //! whatever it has done: it may not have noticed the damage yet, and there must never be two damaged members.
 
 use super::members::{replace, require_replaceable};
-use super::{Fault, FaultEnvironment, FaultKind, Requirement, damaged_start};
+use super::{Effect, Fault, FaultEnvironment, FaultKind, Requirement, damaged_start};
 use crate::cluster::{FileContents, Kind};
 use futures::future::LocalBoxFuture;
 use oarlock_faults::disk::damage::{Damage, damage};
@@ -37,10 +37,11 @@ pub(super) fn fault_kinds() -> Vec<FaultKind> {
 struct FileDamage {
     contents: FileContents,
     how: fn(&mut rand::rngs::StdRng) -> Damage,
+    effect: Effect,
 }
 
 fn rot(contents: FileContents, how: fn(&mut rand::rngs::StdRng) -> Damage) -> Box<dyn Fault> {
-    Box::new(FileDamage { contents, how })
+    Box::new(FileDamage { contents, how, effect: Effect::default() })
 }
 
 impl Fault for FileDamage {
@@ -61,6 +62,7 @@ impl Fault for FileDamage {
                 environment.start(number);
                 return Err("there is nothing to damage yet".into());
             };
+            self.effect = Effect::of("damaged_files", 1u64);
             let seen = damaged_start::observe(environment, number, &done.to_string()).await;
             let replaced = replace(environment, number).await;
             Ok(
@@ -69,8 +71,8 @@ impl Fault for FileDamage {
         })
     }
 
-    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
-        Box::pin(async { Value::Null })
+    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
+        Box::pin(async { std::mem::take(&mut self.effect) })
     }
 
     fn ends_servers(&self) -> bool {

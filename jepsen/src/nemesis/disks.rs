@@ -1,8 +1,8 @@
 //! Faults of disks: slow, stalled, failing or full disks, and power cuts.
 
-use super::{ANY, Fault, FaultEnvironment, FaultKind, Requirement, growth};
+use super::{ANY, Effect, Fault, FaultEnvironment, FaultKind, Requirement};
 use futures::future::LocalBoxFuture;
-use oarlock_faults::disk::{Counts, Faults, Loss, MountedDisk, Stall, Survival, SyncError};
+use oarlock_faults::disk::{Counts, Faults, MountedDisk, Stall, Survival, SyncError};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -13,27 +13,31 @@ pub(super) fn fault_kinds() -> Vec<FaultKind> {
     let kind = |name, about, make| FaultKind { name, about, need: Requirement::Disks, kinds: ANY, make };
     vec![
         kind("slow-disk", "every sync of one node takes longer", || {
-            disk_fault(false, |faults, chance| {
+            disk_fault("held", false, |faults, chance| {
                 faults.sync_delay = Duration::from_millis(chance.random_range(10..400))
             })
         }),
         kind("stalled-disk", "the leader's syncs hang", || {
-            disk_fault(false, |faults, _| faults.stall = Stall::Syncs)
+            disk_fault("held", false, |faults, _| faults.stall = Stall::Syncs)
         }),
         kind("hung-disk", "everything that reaches the leader's disk hangs", || {
-            disk_fault(false, |faults, _| faults.stall = Stall::Everything)
+            disk_fault("held", false, |faults, _| faults.stall = Stall::Everything)
         }),
         kind("sync-fails", "a sync of one node fails once, and its pages are lost", || {
-            disk_fault(true, |faults, _| faults.sync_error = SyncError::Once)
+            disk_fault("failed_syncs", true, |faults, _| faults.sync_error = SyncError::Once)
         }),
         kind("disk-errors", "some writes of one node fail", || {
-            disk_fault(true, |faults, chance| faults.write_errors = chance.random_range(0.001..0.05))
+            disk_fault("write_errors", true, |faults, chance| {
+                faults.write_errors = chance.random_range(0.001..0.05)
+            })
         }),
-        kind("disk-full", "one node's disk is full", || disk_fault(true, |faults, _| faults.full = true)),
+        kind("disk-full", "one node's disk is full", || {
+            disk_fault("no_room", true, |faults, _| faults.full = true)
+        }),
         kind("power-cut", "a node loses power, and what it had not synced", || cut(false)),
         kind("power-cut-all", "all nodes lose power at once, and what they had not synced", || cut(true)),
         kind("slow-disk-power-cut", "one node's disk falls behind, and then all nodes lose power", || {
-            let slow = disk_fault(false, |faults, _| faults.sync_delay = Duration::from_millis(400));
+            let slow = disk_fault("held", false, |faults, _| faults.sync_delay = Duration::from_millis(400));
             Box::new(PowerCutAfter { slow })
         }),
     ]
@@ -42,13 +46,15 @@ pub(super) fn fault_kinds() -> Vec<FaultKind> {
 type Spoil = fn(&mut Faults, &mut StdRng);
 
 struct DiskFault {
+    /// Field of [`Counts`] that shows the effect.
+    counter: &'static str,
     how: Spoil,
     ends_servers: bool,
     node: Option<(usize, Counts)>,
 }
 
-fn disk_fault(ends_servers: bool, how: Spoil) -> Box<dyn Fault> {
-    Box::new(DiskFault { how, ends_servers, node: None })
+fn disk_fault(counter: &'static str, ends_servers: bool, how: Spoil) -> Box<dyn Fault> {
+    Box::new(DiskFault { counter, how, ends_servers, node: None })
 }
 
 /// Selects the leader half of the time, and otherwise any node. Considers only nodes with a disk that can fail.
@@ -96,12 +102,12 @@ impl Fault for DiskFault {
     }
 
     /// Restarts the servers that ended because of the fault.
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
-            let Some((number, before)) = self.node.take() else { return Value::Null };
-            let Ok(disk) = disk(environment, number) else { return Value::Null };
+            let Some((number, before)) = self.node.take() else { return Effect::default() };
+            let Ok(disk) = disk(environment, number) else { return Effect::default() };
             disk.heal();
-            growth(&before, &disk.counts())
+            Effect::increase(self.counter, &before, &disk.counts())
         })
     }
 
@@ -113,11 +119,11 @@ impl Fault for DiskFault {
 struct PowerCut {
     all: bool,
     dark: Vec<usize>,
-    lost: Loss,
+    effect: Effect,
 }
 
 fn cut(all: bool) -> Box<dyn Fault> {
-    Box::new(PowerCut { all, dark: Vec::new(), lost: Loss::default() })
+    Box::new(PowerCut { all, dark: Vec::new(), effect: Effect::default() })
 }
 
 /// Draws which unsynced writes survive a power cut.
@@ -149,16 +155,17 @@ impl Fault for PowerCut {
                 environment.cluster.nodes[number].kill();
             }
             let mut losses = Vec::new();
-            self.lost = Loss::default();
             for &number in &chosen {
                 let survival = survival(&mut environment.chance);
                 let position = environment.cluster.nodes[number].disk.expect("it was chosen for its disk");
                 let loss = environment.disks[position].cut_power(survival, &mut environment.chance);
                 if let Ok(loss) = &loss {
-                    self.lost.files += loss.files;
-                    self.lost.bytes += loss.bytes;
-                    self.lost.names += loss.names;
-                    self.lost.kept_pieces += loss.kept_pieces;
+                    // A disk on which everything was synced loses nothing, but its server has lost power all the same.
+                    self.effect.add("power_cuts", 1u64);
+                    self.effect.add("files", loss.files);
+                    self.effect.add("bytes", loss.bytes);
+                    self.effect.add("names", loss.names);
+                    self.effect.add("kept_pieces", loss.kept_pieces);
                 }
                 losses.push(json!({ "survives": survival, "loss": loss.map_err(|error| error.to_string()) }));
             }
@@ -166,12 +173,12 @@ impl Fault for PowerCut {
         })
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
             for number in std::mem::take(&mut self.dark) {
                 environment.start(number);
             }
-            growth(&Loss::default(), &self.lost)
+            std::mem::take(&mut self.effect)
         })
     }
 }
@@ -190,13 +197,14 @@ impl Fault for PowerCutAfter {
         self.slow.begin(environment)
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
             let mut power = cut(true);
             // If another fault has stopped all nodes, none loses power, and the effect shows no loss.
             let _ = power.begin(environment).await;
-            let disk = self.slow.end(environment).await;
-            json!([disk, power.end(environment).await])
+            let mut effect = self.slow.end(environment).await;
+            effect.merge(power.end(environment).await);
+            effect
         })
     }
 }

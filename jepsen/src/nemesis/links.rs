@@ -1,6 +1,6 @@
 //! Faults of links: partitions, delays, losses, and packets that arrive twice or out of order.
 
-use super::{ANY, Fault, FaultEnvironment, FaultKind, Requirement, growth};
+use super::{ANY, Effect, Fault, FaultEnvironment, FaultKind, Requirement};
 use futures::future::LocalBoxFuture;
 use oarlock_faults::net::{Counts, Link, LinkEndpoint, Shape, ShapeTarget};
 use rand::Rng;
@@ -28,35 +28,38 @@ pub(super) fn fault_kinds() -> Vec<FaultKind> {
             partition(Shape::ClientsFrom(ShapeTarget::Leader))
         }),
         cut("client-from-node", "one client does not reach one node", || partition(Shape::ClientFromNode)),
-        cut("flapping", "a link between two nodes comes and goes", || Box::new(Flapping)),
+        cut("flapping", "a link between two nodes comes and goes", || Box::new(Flapping::default())),
         spoil("slow-links", "everything between nodes takes longer, by a different time", || {
-            packet_fault(|link, chance| {
+            packet_fault("delayed", |link, chance| {
                 link.delay = Duration::from_millis(chance.random_range(20..150));
                 link.jitter = link.delay / 2;
             })
         }),
         spoil("lossy-links", "a part of the packets between nodes is lost", || {
-            packet_fault(|link, chance| link.loss = chance.random_range(0.02..0.3))
+            packet_fault("lost", |link, chance| link.loss = chance.random_range(0.02..0.3))
         }),
         spoil("duplicates", "packets between nodes come twice", || {
-            packet_fault(|link, chance| link.duplicate = chance.random_range(0.05..0.5))
+            packet_fault("duplicated", |link, chance| link.duplicate = chance.random_range(0.05..0.5))
         }),
         spoil("reordering", "packets between nodes overtake each other", || {
-            packet_fault(|link, chance| link.reorder = chance.random_range(0.05..0.5))
+            packet_fault("reordered", |link, chance| link.reorder = chance.random_range(0.05..0.5))
         }),
         spoil("corruption", "bits of packets between nodes flip", || {
-            packet_fault(|link, chance| link.corrupt = chance.random_range(0.01..0.1))
+            packet_fault("corrupted", |link, chance| link.corrupt = chance.random_range(0.01..0.1))
         }),
         spoil("throttled", "little fits through the links between nodes", || {
-            packet_fault(|link, chance| link.rate = Some(chance.random_range(20_000..200_000)))
+            packet_fault("delayed", |link, chance| link.rate = Some(chance.random_range(20_000..200_000)))
         }),
     ]
 }
 
-/// Returns the number of packets that were affected since `before`, by kind.
-fn effect(environment: &FaultEnvironment, before: &Counts) -> Value {
-    growth(before, &environment.network.links().total())
+/// Returns the number of packets that cuts have stopped since `before`.
+fn cut_since(environment: &FaultEnvironment, before: &Counts) -> Effect {
+    Effect::increase("cut", before, &environment.network.links().total())
 }
+
+/// Maximum number of times that a partition is drawn until it cuts a link in use.
+const DRAWS_MAX: usize = 50;
 
 struct Partition {
     shape: Shape,
@@ -78,15 +81,24 @@ impl Fault for Partition {
             let members = environment.cluster.members();
             let leader = leader.and_then(|leader| members.iter().position(|number| *number == leader));
             let links = environment.network.links().clone();
-            let cuts = self.shape.cuts(members.len(), links.clients(), leader, &mut environment.chance);
             let place = |place: LinkEndpoint| match place {
                 LinkEndpoint::Node(at) => LinkEndpoint::Node(members[at]),
                 LinkEndpoint::Harness | LinkEndpoint::Client(_) => place,
             };
-            let cuts: Vec<_> = cuts.into_iter().map(|(from, to)| (place(from), place(to))).collect();
+
+            // Most clients use a single member, so most links between a client and a member never carry a packet.
+            let mut cuts = Vec::new();
+            for _ in 0..DRAWS_MAX {
+                let drawn = self.shape.cuts(members.len(), links.clients(), leader, &mut environment.chance);
+                cuts = drawn.into_iter().map(|(from, to)| (place(from), place(to))).collect();
+                if cuts.iter().any(|&(from, to)| links.counts(from, to).delivered > 0) {
+                    break;
+                }
+            }
             if cuts.is_empty() {
                 return Err("there is nothing to cut".into());
             }
+
             self.before = links.total();
             links.cut(&cuts);
             let pairs: Vec<String> =
@@ -95,10 +107,10 @@ impl Fault for Partition {
         })
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
             environment.network.links().mend();
-            effect(environment, &self.before)
+            cut_since(environment, &self.before)
         })
     }
 }
@@ -131,14 +143,17 @@ impl Fault for IsolatedFollower {
         })
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         environment.network.links().mend();
-        Box::pin(async move { effect(environment, &self.before) })
+        Box::pin(async move { cut_since(environment, &self.before) })
     }
 }
 
 /// Fault of a link that goes down and up again several times a second, in both directions.
-struct Flapping;
+#[derive(Default)]
+struct Flapping {
+    effect: Effect,
+}
 
 impl Fault for Flapping {
     fn begin<'f>(
@@ -160,24 +175,27 @@ impl Fault for Flapping {
                 links.mend();
                 tokio::time::sleep(Duration::from_millis(environment.chance.random_range(50..400))).await;
             }
-            Ok(json!({ "between": environment.names(&two), "effect": effect(environment, &before) }))
+            self.effect = cut_since(environment, &before);
+            Ok(json!({ "between": environment.names(&two) }))
         })
     }
 
-    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
-        Box::pin(async { Value::Null })
+    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
+        Box::pin(async { std::mem::take(&mut self.effect) })
     }
 }
 
 type Spoil = fn(&mut Link, &mut rand::rngs::StdRng);
 
 struct PacketFault {
+    /// Field of [`Counts`] that shows the effect.
+    counter: &'static str,
     how: Spoil,
     before: Counts,
 }
 
-fn packet_fault(how: Spoil) -> Box<dyn Fault> {
-    Box::new(PacketFault { how, before: Counts::default() })
+fn packet_fault(counter: &'static str, how: Spoil) -> Box<dyn Fault> {
+    Box::new(PacketFault { counter, how, before: Counts::default() })
 }
 
 impl Fault for PacketFault {
@@ -197,13 +215,13 @@ impl Fault for PacketFault {
         })
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
             environment
                 .network
                 .links()
                 .update_between_nodes(|link| *link = Link { cut: link.cut, ..Link::default() });
-            effect(environment, &self.before)
+            Effect::increase(self.counter, &self.before, &environment.network.links().total())
         })
     }
 }

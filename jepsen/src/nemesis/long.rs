@@ -4,7 +4,7 @@
 //! These copies reach the leader after their names have expired, and must not run then. Clients reach all members.
 
 use super::process::{ProcessAction, ProcessTarget, strike};
-use super::{Fault, FaultEnvironment, FaultKind, Requirement, SimultaneousFaults, any_is, links};
+use super::{Effect, Fault, FaultEnvironment, FaultKind, Requirement, SimultaneousFaults, any_is, links};
 use crate::cluster::Kind;
 use futures::future::LocalBoxFuture;
 use oarlock_faults::net::{Shape, ShapeTarget};
@@ -64,7 +64,7 @@ impl Fault for LongFault {
         self.0.begin(environment)
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         self.0.end(environment)
     }
 

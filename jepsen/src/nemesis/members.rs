@@ -1,6 +1,6 @@
 //! Faults that replace members while clients write.
 
-use super::{Fault, FaultEnvironment, FaultKind, Requirement, damaged_start};
+use super::{Effect, Fault, FaultEnvironment, FaultKind, Requirement, damaged_start};
 use crate::check::damaged_members::EMPTIED;
 use crate::cluster::{Kind, Node};
 use futures::future::LocalBoxFuture;
@@ -21,12 +21,12 @@ pub(super) fn fault_kinds() -> Vec<FaultKind> {
     };
     vec![
         kind("replace-member", "a member is removed and another one takes its place", || {
-            Box::new(Replace { lost: false })
+            Box::new(Replace { lost: false, effect: Effect::default() })
         }),
         kind(
             "lose-disk",
             "a node dies and loses its disk; it is removed, and another one takes its place",
-            || Box::new(Replace { lost: true }),
+            || Box::new(Replace { lost: true, effect: Effect::default() }),
         ),
     ]
 }
@@ -34,6 +34,7 @@ pub(super) fn fault_kinds() -> Vec<FaultKind> {
 struct Replace {
     /// True if the removed member is dead and its data is lost.
     lost: bool,
+    effect: Effect,
 }
 
 impl Fault for Replace {
@@ -46,12 +47,15 @@ impl Fault for Replace {
             let members = environment.cluster.members();
             let goes = members[environment.chance.random_range(0..members.len())];
             let refused = if self.lost { self.lose(environment, goes).await? } else { Value::Null };
-            Ok(json!({ "replaced": replace(environment, goes).await, "restart_without_disk": refused }))
+            let replaced = replace(environment, goes).await;
+            self.effect.add("lost_disks", self.lost);
+            self.effect.add("replaced", replaced.get("added").is_some());
+            Ok(json!({ "replaced": replaced, "restart_without_disk": refused }))
         })
     }
 
-    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
-        Box::pin(async { Value::Null })
+    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
+        Box::pin(async { std::mem::take(&mut self.effect) })
     }
 
     fn ends_servers(&self) -> bool {

@@ -7,6 +7,7 @@ mod clocks;
 mod damage;
 mod damaged_start;
 mod disks;
+mod effect;
 mod environment;
 mod links;
 mod long;
@@ -18,6 +19,7 @@ mod secure;
 mod slow_member;
 mod upgrade;
 
+pub use effect::Effect;
 pub use environment::FaultEnvironment;
 pub use long::write_retention;
 pub use schedule::{FaultTiming, Nemesis};
@@ -26,7 +28,6 @@ pub use upgrade::finish as finish_upgrade;
 
 use crate::cluster::Kind;
 use futures::future::LocalBoxFuture;
-use serde::Serialize;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -38,8 +39,8 @@ pub trait Fault {
         environment: &'f mut FaultEnvironment,
     ) -> LocalBoxFuture<'f, Result<Value, String>>;
 
-    /// Ends the fault, and returns its effect as far as it is known.
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value>;
+    /// Ends the fault, and returns what it has done since it began.
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect>;
 
     /// Returns the time for which the fault lasts at least, whatever the run's timing is.
     fn minimum_duration(&self) -> Duration {
@@ -128,19 +129,8 @@ pub fn any_is(names: &[String], name: &str) -> bool {
     names.iter().flat_map(|names| names.split('+')).any(|single| single == name)
 }
 
-/// Returns the increase of each counter that has changed.
-fn growth(before: &impl Serialize, after: &impl Serialize) -> Value {
-    let (before, after) = (serde_json::to_value(before), serde_json::to_value(after));
-    let (Ok(Value::Object(before)), Ok(Value::Object(after))) = (before, after) else { return Value::Null };
-    let grown = after.into_iter().filter_map(|(name, now)| {
-        let then = before.get(&name).and_then(Value::as_u64).unwrap_or(0);
-        let by = now.as_u64()?.checked_sub(then).filter(|by| *by > 0)?;
-        Some((name, Value::from(by)))
-    });
-    Value::Object(grown.collect())
-}
-
-/// Several faults that begin and end together.
+/// Several faults that begin and end together. The effect of one is enough, because it can leave nothing to do for
+/// another: killed members send no packets that a partition could drop.
 struct SimultaneousFaults(Vec<Box<dyn Fault>>);
 
 impl Fault for SimultaneousFaults {
@@ -165,15 +155,13 @@ impl Fault for SimultaneousFaults {
         })
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
-            let mut effects = serde_json::Map::new();
+            let mut effect = Effect::default();
             for fault in self.0.iter_mut().rev() {
-                if let Value::Object(effect) = fault.end(environment).await {
-                    effects.extend(effect);
-                }
+                effect.merge(fault.end(environment).await);
             }
-            Value::Object(effects)
+            effect
         })
     }
 

@@ -1,7 +1,7 @@
 //! Commands of an operator as faults: changes of the leader, compaction, rolling restarts, and a member that is stopped
 //! until it needs a snapshot.
 
-use super::{ANY, Fault, FaultEnvironment, FaultKind, Requirement};
+use super::{ANY, Effect, Fault, FaultEnvironment, FaultKind, Requirement};
 use crate::cluster::Kind;
 use futures::future::LocalBoxFuture;
 use rand::Rng;
@@ -13,8 +13,12 @@ const WITH_HISTORY: &[Kind] = &[Kind::Oarlock, Kind::Etcd];
 pub(super) fn fault_kinds() -> Vec<FaultKind> {
     let kind = |name, about, kinds, make| FaultKind { name, about, need: Requirement::Nothing, kinds, make };
     vec![
-        kind("transfer", "leadership is moved again and again", WITH_HISTORY, || Box::new(Transfer)),
-        kind("compaction", "history is compacted again and again", WITH_HISTORY, || Box::new(Compaction)),
+        kind("transfer", "leadership is moved again and again", WITH_HISTORY, || {
+            Box::new(Transfer::default())
+        }),
+        kind("compaction", "history is compacted again and again", WITH_HISTORY, || {
+            Box::new(Compaction::default())
+        }),
         kind(
             "snapshots",
             "a follower stays away until it needs a snapshot, then dies while it gets it",
@@ -22,19 +26,22 @@ pub(super) fn fault_kinds() -> Vec<FaultKind> {
             || Box::new(Snapshots::default()),
         ),
         kind("rolling-restart", "one node after the other is stopped well and started again", ANY, || {
-            Box::new(Rolling { to_new_program: false })
+            Box::new(Rolling { to_new_program: false, effect: Effect::default() })
         }),
         FaultKind {
             name: "rolling-upgrade",
             about: "one node after the other is started with the new program",
             need: Requirement::OldProgram,
             kinds: &[Kind::Oarlock],
-            make: || Box::new(Rolling { to_new_program: true }),
+            make: || Box::new(Rolling { to_new_program: true, effect: Effect::default() }),
         },
     ]
 }
 
-struct Transfer;
+#[derive(Default)]
+struct Transfer {
+    effect: Effect,
+}
 
 impl Fault for Transfer {
     fn begin<'f>(
@@ -42,25 +49,28 @@ impl Fault for Transfer {
         environment: &'f mut FaultEnvironment,
     ) -> LocalBoxFuture<'f, Result<Value, String>> {
         Box::pin(async move {
-            let (mut moved, mut refused) = (0, 0);
+            let mut refused = 0;
             for _ in 0..6 {
                 let Some(to) = environment.follower().await else { break };
                 match environment.cluster.move_leader(to).await {
-                    Ok(()) => moved += 1,
+                    Ok(()) => self.effect.add("moved", 1u64),
                     Err(_) => refused += 1,
                 }
                 tokio::time::sleep(Duration::from_millis(environment.chance.random_range(50..900))).await;
             }
-            Ok(json!({ "moved": moved, "refused": refused }))
+            Ok(json!({ "refused": refused }))
         })
     }
 
-    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
-        Box::pin(async { Value::Null })
+    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
+        Box::pin(async { std::mem::take(&mut self.effect) })
     }
 }
 
-struct Compaction;
+#[derive(Default)]
+struct Compaction {
+    effect: Effect,
+}
 
 impl Fault for Compaction {
     fn begin<'f>(
@@ -68,20 +78,20 @@ impl Fault for Compaction {
         environment: &'f mut FaultEnvironment,
     ) -> LocalBoxFuture<'f, Result<Value, String>> {
         Box::pin(async move {
-            let (mut compacted, mut last) = (0, String::new());
+            let mut last = String::new();
             for _ in 0..25 {
                 match environment.cluster.compact().await {
-                    Ok(_) => compacted += 1,
+                    Ok(_) => self.effect.add("compacted", 1u64),
                     Err(why) => last = why,
                 }
                 tokio::time::sleep(Duration::from_millis(environment.chance.random_range(20..200))).await;
             }
-            if compacted == 0 { Err(last) } else { Ok(json!({ "compacted": compacted })) }
+            if self.effect.has_struck() { Ok(Value::Null) } else { Err(last) }
         })
     }
 
-    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
-        Box::pin(async { Value::Null })
+    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
+        Box::pin(async { std::mem::take(&mut self.effect) })
     }
 }
 
@@ -104,10 +114,10 @@ impl Fault for Snapshots {
         })
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
-            let Some(away) = self.away.take() else { return Value::Null };
-            let mut deaths = 0;
+            let Some(away) = self.away.take() else { return Effect::default() };
+            let mut effect = Effect::default();
             for _ in 0..environment.chance.random_range(1..4) {
                 environment.start(away);
                 tokio::time::sleep(Duration::from_millis(environment.chance.random_range(50..900))).await;
@@ -116,7 +126,7 @@ impl Fault for Snapshots {
                     if environment.chance.random_bool(0.3) { environment.leader().await } else { None };
                 for number in [Some(away), sender].into_iter().flatten() {
                     environment.cluster.nodes[number].kill();
-                    deaths += 1;
+                    effect.add("killed", environment.cluster.nodes[number].pid().is_none());
                 }
                 if let Some(sender) = sender.filter(|sender| *sender != away) {
                     environment.start(sender);
@@ -125,13 +135,14 @@ impl Fault for Snapshots {
             if environment.cluster.nodes[away].pid().is_none() {
                 environment.start(away);
             }
-            json!({ "deaths": deaths })
+            effect
         })
     }
 }
 
 struct Rolling {
     to_new_program: bool,
+    effect: Effect,
 }
 
 impl Fault for Rolling {
@@ -140,28 +151,28 @@ impl Fault for Rolling {
         environment: &'f mut FaultEnvironment,
     ) -> LocalBoxFuture<'f, Result<Value, String>> {
         Box::pin(async move {
-            let (mut stopped, mut forced) = (0, 0);
+            let mut forced = 0;
             let mut upgraded = 0;
             for number in environment.cluster.running() {
                 let node = &mut environment.cluster.nodes[number];
                 if !node.stop(Duration::from_secs(10)).await {
                     forced += 1;
                 }
-                stopped += 1;
+                self.effect.add("stopped", node.pid().is_none());
                 if self.to_new_program && node.program.take().is_some() {
                     upgraded += 1;
                 }
                 environment.start(number);
                 let silent = environment.cluster.wait_ready(Duration::from_secs(20)).await;
                 if !silent.is_empty() {
-                    return Ok(json!({ "stopped": stopped, "not_ready_in_time": silent }));
+                    return Ok(json!({ "not_ready_in_time": silent }));
                 }
             }
-            Ok(json!({ "stopped": stopped, "killed_after_10_s": forced, "upgraded": upgraded }))
+            Ok(json!({ "killed_after_10_s": forced, "upgraded": upgraded }))
         })
     }
 
-    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
-        Box::pin(async { Value::Null })
+    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
+        Box::pin(async { std::mem::take(&mut self.effect) })
     }
 }

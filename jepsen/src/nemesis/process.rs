@@ -1,9 +1,9 @@
 //! Faults of processes: servers are killed, paused or restarted.
 
-use super::{ANY, Fault, FaultEnvironment, FaultKind, Requirement};
+use super::{ANY, Effect, Fault, FaultEnvironment, FaultKind, Requirement};
 use futures::future::LocalBoxFuture;
 use rand::Rng;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::time::Duration;
 
 pub(super) fn fault_kinds() -> Vec<FaultKind> {
@@ -16,7 +16,7 @@ pub(super) fn fault_kinds() -> Vec<FaultKind> {
         }),
         kind("kill-all", "SIGKILL of all nodes at once", || strike(ProcessTarget::All, ProcessAction::Kill)),
         kind("restart-storm", "nodes are killed and started again and again, after short lives", || {
-            Box::new(RestartStorm)
+            Box::new(RestartStorm::default())
         }),
         kind("pause-leader", "SIGSTOP of the leader", || strike(ProcessTarget::Leader, ProcessAction::Pause)),
         kind("pause-random", "SIGSTOP of any node", || strike(ProcessTarget::Any, ProcessAction::Pause)),
@@ -26,7 +26,7 @@ pub(super) fn fault_kinds() -> Vec<FaultKind> {
         kind(
             "pause-blink",
             "SIGSTOP of the leader for a part of an election timeout, again and again",
-            || Box::new(ShortPauses),
+            || Box::new(ShortPauses::default()),
         ),
         kind("pause-long", "SIGSTOP of the leader for longer than sessions live", || {
             Box::new(LongPause::default())
@@ -72,6 +72,14 @@ async fn choose(environment: &mut FaultEnvironment, whom: ProcessTarget) -> Vec<
     }
 }
 
+/// Resumes a node. Returns an effect only if the operating system had paused its process.
+fn resume(environment: &mut FaultEnvironment, number: usize) -> Effect {
+    let node = &mut environment.cluster.nodes[number];
+    let effect = Effect::of("paused", node.is_paused());
+    node.resume();
+    effect
+}
+
 impl Fault for ProcessFault {
     fn begin<'f>(
         &'f mut self,
@@ -92,21 +100,28 @@ impl Fault for ProcessFault {
         })
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
+            let mut effect = Effect::default();
             for number in std::mem::take(&mut self.struck) {
                 match self.how {
-                    ProcessAction::Kill => environment.start(number),
-                    ProcessAction::Pause => environment.cluster.nodes[number].resume(),
+                    ProcessAction::Kill => {
+                        effect.add("killed", environment.cluster.nodes[number].pid().is_none());
+                        environment.start(number);
+                    }
+                    ProcessAction::Pause => effect.merge(resume(environment, number)),
                 }
             }
-            Value::Null
+            effect
         })
     }
 }
 
 /// Fault of servers that are killed and started repeatedly, as by a supervisor that restarts a failing server.
-struct RestartStorm;
+#[derive(Default)]
+struct RestartStorm {
+    effect: Effect,
+}
 
 impl Fault for RestartStorm {
     fn begin<'f>(
@@ -114,25 +129,27 @@ impl Fault for RestartStorm {
         environment: &'f mut FaultEnvironment,
     ) -> LocalBoxFuture<'f, Result<Value, String>> {
         Box::pin(async move {
-            let mut killed = 0;
             for _ in 0..12 {
                 let Some(number) = environment.any() else { break };
                 environment.cluster.nodes[number].kill();
-                killed += 1;
+                self.effect.add("killed", environment.cluster.nodes[number].pid().is_none());
                 environment.start(number);
                 let life = environment.chance.random_range(20..700);
                 tokio::time::sleep(Duration::from_millis(life)).await;
             }
-            Ok(json!({ "kills": killed }))
+            Ok(Value::Null)
         })
     }
 
-    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
-        Box::pin(async { Value::Null })
+    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
+        Box::pin(async { std::mem::take(&mut self.effect) })
     }
 }
 
-struct ShortPauses;
+#[derive(Default)]
+struct ShortPauses {
+    effect: Effect,
+}
 
 impl Fault for ShortPauses {
     fn begin<'f>(
@@ -140,21 +157,19 @@ impl Fault for ShortPauses {
         environment: &'f mut FaultEnvironment,
     ) -> LocalBoxFuture<'f, Result<Value, String>> {
         Box::pin(async move {
-            let mut blinks = 0;
             for _ in 0..8 {
                 let Some(number) = environment.leader().await else { break };
                 environment.cluster.nodes[number].pause();
                 tokio::time::sleep(Duration::from_millis(environment.chance.random_range(50..950))).await;
-                environment.cluster.nodes[number].resume();
-                blinks += 1;
+                self.effect.merge(resume(environment, number));
                 tokio::time::sleep(Duration::from_millis(environment.chance.random_range(0..300))).await;
             }
-            Ok(json!({ "blinks": blinks }))
+            Ok(Value::Null)
         })
     }
 
-    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
-        Box::pin(async { Value::Null })
+    fn end<'f>(&'f mut self, _field: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
+        Box::pin(async { std::mem::take(&mut self.effect) })
     }
 }
 
@@ -177,13 +192,10 @@ impl Fault for LongPause {
         })
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
             tokio::time::sleep(Duration::from_secs(8)).await;
-            if let Some(paused) = self.paused.take() {
-                environment.cluster.nodes[paused].resume();
-            }
-            Value::Null
+            self.paused.take().map(|paused| resume(environment, paused)).unwrap_or_default()
         })
     }
 }

@@ -3,9 +3,15 @@
 use super::{Fault, FaultEnvironment, FaultKind, SimultaneousFaults, by_name};
 use rand::Rng;
 use rand::seq::SliceRandom;
+use serde_json::json;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+/// Maximum number of attempts at a fault that has not struck yet. A healthy fault can miss: a follower may not sync in
+/// that time, or a loss of 2 % may spare every packet. The n-th attempt lasts n times as long as the first.
+const ATTEMPTS_MAX: u32 = 8;
 
 /// Mean durations of faults and of the pauses between them.
 #[derive(Clone, Copy, Debug)]
@@ -44,58 +50,66 @@ impl Nemesis {
         self.now.subscribe()
     }
 
-    /// Runs one fault after the other until `end`, and after that those that have not run yet. At `end`, the current
-    /// fault is cut short; [`FaultEnvironment::heal`] undoes what remains of it.
+    /// Runs one fault after the other until `end`, and after that those that have not struck yet. At `end`, a fault
+    /// that has struck before is cut short; [`FaultEnvironment::heal`] undoes what remains of it.
     pub async fn run(self, environment: &mut FaultEnvironment, end: Instant) {
-        let mut missing: Vec<&String> = self.names.iter().collect();
+        // Faults that have not struck yet, with the number of attempts so far.
+        let mut missing: BTreeMap<&String, u32> = self.names.iter().map(|name| (name, 0)).collect();
         let mut order: Vec<&String> = Vec::new();
-        // A fault that is not possible now may be possible later, or never.
-        let mut attempts_left = self.names.len() * 4;
-        loop {
-            let is_late = Instant::now() >= end;
-            if is_late && (missing.is_empty() || attempts_left == 0) {
-                return;
-            }
+        while !missing.is_empty() || Instant::now() < end {
             let until = if missing.is_empty() { end } else { Instant::now() + self.rhythm.pause * 2 };
             sleep(environment, self.rhythm.pause, until).await;
             if self.names.is_empty() || (missing.is_empty() && Instant::now() >= end) {
                 continue;
             }
+
             if order.is_empty() {
-                order = if missing.is_empty() { self.names.iter().collect() } else { missing.clone() };
+                order = self
+                    .names
+                    .iter()
+                    .filter(|name| missing.is_empty() || missing.contains_key(name))
+                    .collect();
                 order.shuffle(&mut environment.chance);
             }
             let Some(name) = order.pop() else { continue };
+
             self.now.send_replace(name.clone());
-            let cut_short = if missing.contains(&name) { None } else { Some(end) };
-            if self.strike(name, environment, cut_short).await {
-                missing.retain(|other| *other != name);
+            if let Some(attempts) = missing.get_mut(name) {
+                *attempts += 1;
+                let has_struck = self.strike(name, environment, self.rhythm.lasts * *attempts, None).await;
+                // After the last attempt, the check `activity` reports the fault.
+                if has_struck || *attempts == ATTEMPTS_MAX {
+                    missing.remove(name);
+                }
+            } else {
+                self.strike(name, environment, self.rhythm.lasts, Some(end)).await;
             }
-            attempts_left = attempts_left.saturating_sub(1);
             self.now.send_replace(String::new());
         }
     }
 
-    /// Runs one fault. Returns whether it was possible.
+    /// Runs one fault for a random time with the mean `lasts`. Returns whether it was possible, and had an effect.
     async fn strike(
         &self,
         name: &str,
         environment: &mut FaultEnvironment,
+        lasts: Duration,
         cut_short: Option<Instant>,
     ) -> bool {
         let Some(mut fault) = make(name) else { return false };
         environment.journal.fault_begins(name);
-        let begun = fault.begin(environment).await;
-        let made = begun.is_ok();
-        match begun {
+        let mut has_struck = false;
+        match fault.begin(environment).await {
             Ok(what) => {
                 let earliest = Instant::now() + fault.minimum_duration();
-                let latest = Instant::now() + self.rhythm.lasts * 2;
-                sleep(environment, self.rhythm.lasts, cut_short.unwrap_or(latest)).await;
+                let latest = Instant::now() + lasts * 2;
+                sleep(environment, lasts, cut_short.unwrap_or(latest)).await;
                 tokio::time::sleep_until(cut_short.map_or(earliest, |end| end.min(earliest))).await;
+
                 let gone = environment.note_exits(fault.ends_servers());
                 let effect = fault.end(environment).await;
-                environment.journal.fault_ends(name, what, effect);
+                has_struck = effect.has_struck();
+                environment.journal.fault_ends(name, what, json!(effect));
                 for number in gone {
                     if environment.cluster.members().contains(&number)
                         && environment.cluster.nodes[number].pid().is_none()
@@ -107,7 +121,7 @@ impl Nemesis {
             Err(why) => environment.journal.fault_skipped(name, &why),
         }
         environment.note_exits(false);
-        made
+        has_struck
     }
 }
 

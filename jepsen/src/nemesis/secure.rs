@@ -3,7 +3,7 @@
 //! Between two steps, some members are ahead of others, so that other faults hit a mixed cluster. The remaining steps
 //! are taken before the last reads.
 
-use super::{Fault, FaultEnvironment, FaultKind, Requirement};
+use super::{Effect, Fault, FaultEnvironment, FaultKind, Requirement};
 use crate::cluster::{Kind, TlsStage};
 use futures::future::LocalBoxFuture;
 use rand::Rng;
@@ -28,6 +28,7 @@ pub(super) fn fault_kinds() -> Vec<FaultKind> {
 #[derive(Default)]
 struct TlsStep {
     away: Option<usize>,
+    effect: Effect,
 }
 
 /// Selects the next member and its next stage. No member gets ahead of another by more than one stage.
@@ -83,10 +84,12 @@ impl Fault for TlsStep {
             let (number, to) = next(environment)?;
             if to == TlsStage::Known {
                 announce(environment, number).await?;
+                self.effect = Effect::of("changed_urls", 1u64);
                 return Ok(json!({ "node": environment.names(&[number]), "to": to.name() }));
             }
             let is_killed = environment.chance.random_bool(0.5);
             stop(environment, (number, to), is_killed).await?;
+            self.effect = Effect::of("stopped", environment.cluster.nodes[number].pid().is_none());
             let stays_away = environment.chance.random_bool(0.5);
             if stays_away {
                 self.away = Some(number);
@@ -98,12 +101,12 @@ impl Fault for TlsStep {
         })
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
             if let Some(away) = self.away.take() {
                 environment.start(away);
             }
-            Value::Null
+            std::mem::take(&mut self.effect)
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Faults of one member that works, but slowly: it gets little processor time, or its link is late.
 
-use super::{ANY, Fault, FaultEnvironment, FaultKind, Requirement, growth};
+use super::{ANY, Effect, Fault, FaultEnvironment, FaultKind, Requirement};
 use futures::future::LocalBoxFuture;
 use oarlock_faults::net::Counts;
 use rand::Rng;
@@ -41,6 +41,9 @@ impl Target {
     }
 }
 
+/// Maximum number of checks whether a process with little processor time is paused.
+const LOOKS_MAX: usize = 20;
+
 struct SlowCpu {
     target: Target,
     node: Option<usize>,
@@ -59,11 +62,23 @@ impl Fault for SlowCpu {
         })
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
-        if let Some(node) = self.node.take() {
-            environment.cluster.nodes[node].end_cpu_limit();
-        }
-        Box::pin(async { Value::Null })
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
+        Box::pin(async move {
+            let Some(number) = self.node.take() else { return Effect::default() };
+            let node = &mut environment.cluster.nodes[number];
+
+            // The process runs for a tenth of the time, so one look is not enough.
+            let mut effect = Effect::default();
+            for _ in 0..LOOKS_MAX {
+                effect.add("paused", node.is_paused());
+                if effect.has_struck() {
+                    break;
+                }
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            node.end_cpu_limit();
+            effect
+        })
     }
 }
 
@@ -88,12 +103,12 @@ impl Fault for LateLink {
         })
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
-            let Some((node, before)) = self.begun.take() else { return Value::Null };
+            let Some((node, before)) = self.begun.take() else { return Effect::default() };
             let links = environment.network.links();
             links.update_from_node(node, |link| link.delay = Duration::ZERO);
-            growth(&before, &links.total())
+            Effect::increase("delayed", &before, &links.total())
         })
     }
 }

@@ -3,7 +3,7 @@
 //! Between two such faults, the releases stay mixed, so that other faults hit a mixed cluster. The remaining old
 //! programs are replaced before the last reads.
 
-use super::{Fault, FaultEnvironment, FaultKind, Requirement};
+use super::{Effect, Fault, FaultEnvironment, FaultKind, Requirement};
 use crate::cluster::Kind;
 use futures::future::LocalBoxFuture;
 use rand::Rng;
@@ -33,6 +33,7 @@ pub(super) fn fault_kinds() -> Vec<FaultKind> {
 #[derive(Default)]
 struct UpgradeStep {
     away: Option<usize>,
+    effect: Effect,
 }
 
 /// Selects a member and its next program; `None` is the new one.
@@ -77,6 +78,7 @@ impl Fault for UpgradeStep {
                 node.stop(PATIENCE).await;
             }
             node.program = program;
+            self.effect = Effect::of("replaced_programs", node.pid().is_none());
             // A member that is stopped until the fault is over may need a snapshot from the other release.
             let stays_away = environment.chance.random_bool(0.5);
             if stays_away {
@@ -90,12 +92,12 @@ impl Fault for UpgradeStep {
         })
     }
 
-    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Effect> {
         Box::pin(async move {
             if let Some(away) = self.away.take() {
                 environment.start(away);
             }
-            Value::Null
+            std::mem::take(&mut self.effect)
         })
     }
 }

@@ -85,6 +85,14 @@ impl Clock {
             .env("NO_FAKE_STAT", "1"); // file times stay correct
     }
 
+    /// Returns whether a process has loaded the library that replaces its clock. The loader skips a library that it
+    /// cannot use, and a statically linked program loads none.
+    pub fn is_read_by(&self, process: u32) -> bool {
+        let library = fs::canonicalize(&self.library).unwrap_or_else(|_| self.library.clone());
+        let maps = fs::read_to_string(format!("/proc/{process}/maps")).unwrap_or_default();
+        maps.contains(&*library.to_string_lossy())
+    }
+
     /// Removes the shared memory that libfaketime has under a process id. The memory remains if the process was killed,
     /// or has executed another program.
     pub fn forget(process: u32) {
@@ -204,6 +212,7 @@ fn library() -> Result<PathBuf, MissingRequirement> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use oarlock_wait::{NEVER, PATIENCE, eventually_blocking};
     use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
     fn is_lacking() -> bool {
@@ -214,18 +223,16 @@ mod tests {
         lacking.is_some()
     }
 
-    /// Returns the milliseconds by which a process's clock is ahead of the correct time.
-    fn ahead(clock: &Clock) -> i64 {
+    /// Returns whether a new process sees a clock that is `offset` milliseconds ahead of the correct time.
+    fn is_ahead_by(clock: &Clock, offset: i64) -> bool {
+        let now =
+            || i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap();
         let mut command = Command::new("date");
         clock.give(&mut command);
+        let before = now();
         let output = command.arg("+%s%3N").output().unwrap();
         let shown: i64 = String::from_utf8(output.stdout).unwrap().trim().parse().unwrap();
-        let is = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
-        shown - i64::try_from(is).unwrap()
-    }
-
-    fn is_near(offset: i64, expected: i64) -> bool {
-        (expected - 5_000..=expected + 1_000).contains(&offset)
+        (before - 1_000..=now() + 1_000).contains(&(shown - offset))
     }
 
     #[test]
@@ -238,8 +245,7 @@ mod tests {
         let clock = Clock::wall(&dir.path().join("clock")).unwrap();
         for offset in [0, 3_600_000, -86_400_500, 0] {
             clock.set_offset(offset).unwrap();
-            let ahead = ahead(&clock);
-            assert!(is_near(ahead, offset), "{ahead} for {offset}");
+            assert!(is_ahead_by(&clock, offset), "{offset}");
         }
     }
 
@@ -269,13 +275,14 @@ mod tests {
             child.wait().unwrap();
             return;
         }
+        assert!(clock.is_read_by(child.id()) && !clock.is_read_by(std::process::id()));
         clock.set_offset(7_200_000).unwrap();
         drop(child.stdin.take());
         let said = io::read_to_string(out).unwrap();
         child.wait().unwrap();
         Clock::forget(child.id()); // the shell has executed another program, so the memory remains
         let passed: Vec<i64> = said.split_whitespace().map(|word| word.parse().unwrap()).collect();
-        assert!((7_200..7_300).contains(&passed[0]) && passed[1] < 100, "{passed:?}");
+        assert!((7_199..=7_201).contains(&(passed[0] - passed[1])), "{passed:?}");
     }
 
     #[test]
@@ -287,14 +294,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let clock = Clock::wall(&dir.path().join("clock")).unwrap();
         let strobe = clock.strobe(-600_000, Duration::from_millis(200)).unwrap();
-        let mut seen = std::collections::BTreeSet::new();
-        let until = Instant::now() + Duration::from_secs(20);
-        while seen.len() < 2 && Instant::now() < until {
-            seen.insert(is_near(ahead(&clock), 0));
-        }
-        assert_eq!(seen.len(), 2, "the clock did not jump to and fro");
+        eventually_blocking("the clock jumps", || is_ahead_by(&clock, -600_000));
+        eventually_blocking("the clock jumps back", || is_ahead_by(&clock, 0));
         assert!(strobe.stop().unwrap() > 1);
-        assert!(is_near(ahead(&clock), 0));
+        assert!(is_ahead_by(&clock, 0));
     }
 
     #[test]
@@ -319,12 +322,12 @@ mod tests {
             return;
         }
         let dir = tempfile::tempdir().unwrap();
-        let clock = Clock::skewed(&dir.path().join("clock"), 3.0).unwrap();
+        let clock = Clock::skewed(&dir.path().join("clock"), NEVER.as_secs_f64()).unwrap();
         let mut command = Command::new("sleep");
         clock.give(&mut command);
         let began = Instant::now();
-        assert!(command.arg("3").status().unwrap().success());
+        assert!(command.arg(NEVER.as_secs().to_string()).status().unwrap().success());
         let took = began.elapsed();
-        assert!((Duration::from_millis(900)..Duration::from_millis(2500)).contains(&took), "{took:?}");
+        assert!((Duration::from_millis(900)..PATIENCE).contains(&took), "{took:?}");
     }
 }

@@ -1,5 +1,5 @@
 //! Checks that a run was eventful enough for the other verdicts to mean something: operations of each kind succeeded,
-//! and every fault had an effect. A run that fails this check proves nothing.
+//! and each kind of fault had an effect at least once. A run that fails this check proves nothing.
 //!
 //! Source: etcd's robustness tests, which demand a minimum rate before a fault and an effect of the fault
 //! (tests/robustness/traffic/traffic.go, validate.go).
@@ -50,7 +50,7 @@ impl HistoryCheck for Activity {
             }
         }
         for nemesis in history.header.nemesis.iter().filter(|name| *name != "none") {
-            if !history.faults.iter().any(|window| is_of(window, nemesis) && has_struck(window)) {
+            if !history.faults.iter().any(|window| window.fault == *nemesis && has_struck(window)) {
                 missing.push(format!("the fault {nemesis} did not strike"));
             }
         }
@@ -74,27 +74,10 @@ fn is_answered(operation: &Operation) -> bool {
     operation.is_ok() || operation.failure.as_ref().is_some_and(|failure| is_rejected(failure.kind))
 }
 
-/// Returns whether a fault belongs to the family `nemesis`: its name begins with this word.
-fn is_of(window: &FaultWindow, nemesis: &str) -> bool {
-    window.fault.strip_prefix(nemesis).is_some_and(|rest| !rest.starts_with(char::is_alphanumeric))
-}
-
-/// Returns whether a fault had an effect. It had none if all figures of the effect are zero or `false`.
+/// Returns whether a fault has counted anything that it did. A missing or empty effect proves nothing.
 fn has_struck(window: &FaultWindow) -> bool {
-    is_effect(&window.effect)
-}
-
-fn is_effect(effect: &Value) -> bool {
-    match effect {
-        Value::Bool(struck) => *struck,
-        Value::Number(number) => number.as_f64() != Some(0.0),
-        Value::Object(figures) => {
-            let mut numbers = figures.values().filter_map(Value::as_f64).peekable();
-            numbers.peek().is_none() || numbers.any(|number| number != 0.0)
-        }
-        Value::Array(effects) => effects.is_empty() || effects.iter().any(is_effect),
-        _ => true,
-    }
+    let Value::Object(counts) = &window.effect else { return false };
+    counts.values().filter_map(Value::as_u64).any(|count| count > 0)
 }
 
 #[cfg(test)]
@@ -116,30 +99,29 @@ mod tests {
         Activity::default().judge(&story.history())
     }
 
+    fn judged_with(fault: &str, effect: Value) -> CheckVerdict {
+        let mut story = story();
+        story.fault(fault, 1, Some(2));
+        let mut history = story.history();
+        history.faults[0].effect = effect;
+        Activity::default().judge(&history)
+    }
+
     #[test]
     fn enough_operations_and_faults_pass() {
-        let mut story = story();
-        story.fault("kill-leader", 1, Some(2));
-        let verdict = judged(&story);
+        let verdict = judged_with("kill", json!({"killed": 1}));
         assert_eq!((verdict.judgement, verdict.counts["write answered"]), (Judgement::Valid, 30));
     }
 
     #[test]
     fn a_fault_that_did_not_strike_makes_the_run_invalid() {
-        assert_eq!(judged(&story()).judgement, Judgement::Unknown);
-        let mut history = story();
-        history.fault("kill", 1, Some(2));
-        let mut history = history.history();
-        for (effect, judgement) in [
-            (json!({"dropped": 0, "node": "n1"}), Judgement::Unknown),
-            (json!({"dropped": 1, "bytes": 0}), Judgement::Valid),
-            (json!(false), Judgement::Unknown),
-            (json!(0), Judgement::Unknown),
-            (json!(["n1"]), Judgement::Valid),
-            (json!([0, {"dropped": 0}]), Judgement::Unknown),
-        ] {
-            history.faults[0].effect = effect;
-            assert_eq!(Activity::default().judge(&history).judgement, judgement, "{:?}", history.faults);
+        let mut verdicts = vec![judged(&story()), judged_with("kill-leader", json!({"killed": 1}))];
+        for effect in [Value::Null, json!({}), json!([]), json!({"killed": 0, "node": "n1"})] {
+            verdicts.push(judged_with("kill", effect));
+        }
+        for verdict in verdicts {
+            assert_eq!(verdict.judgement, Judgement::Unknown);
+            assert!(verdict.summary.ends_with("the fault kill did not strike"), "{verdict:?}");
         }
     }
 
