@@ -78,10 +78,16 @@ mod tests {
     }
 
     #[test]
-    fn the_notes_of_damage_are_not_read_as_faults() {
+    fn notes_are_not_read_as_faults() {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         let journal = Journal::create(file.path(), &header()).expect("it is writable");
-        let names = [DISK_DAMAGED, REBUILT, STOPPED_FOR_GOOD, crate::check::damaged_members::NOTE];
+        let names = [
+            DISK_DAMAGED,
+            REBUILT,
+            STOPPED_FOR_GOOD,
+            crate::check::damaged_members::NOTE,
+            crate::run::ELECTION,
+        ];
         names.iter().for_each(|name| journal.note(name, json!({})));
         journal.flush().expect("it is writable");
         assert_eq!(History::read(file.path()).expect("it was just written").notes.len(), names.len());

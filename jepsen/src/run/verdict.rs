@@ -37,9 +37,8 @@ pub fn judge(history: &History, only: &[String]) -> Result<Verdicts, String> {
     }
     let mut verdicts = Vec::new();
     for name in names {
-        if let Some(check) = check::by_name(&name) {
-            verdicts.push(check.judge(history));
-        }
+        let check = check::by_name(&name).ok_or_else(|| format!("there is no check {name}"))?;
+        verdicts.push(check.judge(history));
     }
     Ok(Verdicts(verdicts))
 }

@@ -12,7 +12,8 @@ use thiserror::Error;
 pub const SKIPPED: &str = "skipped";
 
 /// Names of observations that the nemesis records. All its other lines are faults.
-const NOTES: [&str; 9] = [
+const NOTES: [&str; 10] = [
+    "election",
     "exit",
     "healed",
     "stuck",
