@@ -5,10 +5,11 @@ use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
 use oarlock_proto::etcd::etcdserverpb::cluster_client::ClusterClient;
 use oarlock_proto::etcd::etcdserverpb::downgrade_request::DowngradeAction;
 use oarlock_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
-use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, Oarlock, PATIENCE, eventually};
+use oarlock_test_cluster::{
+    Cluster, DEFAULT_ELECTIONS, MemberProcess, Oarlock, eventually, finished, wait_for_value,
+};
 use oarlock_tests::{put, read};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -93,8 +94,14 @@ async fn a_quorum_is_not_given_away() {
         member.name != name && member.name != cluster.members[dead].name()
     });
     let request = pb::MemberRemoveRequest { id: alive.expect("three members").id };
+    let gone =
+        others.iter().find(|member| member.name == cluster.members[dead].name()).expect("it is listed").id;
     // Wait until the leader knows that the third member is gone. Only then must it refuse the removal.
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    eventually("the leader misses a member", async || {
+        let status = cluster.members[cluster.leader().await].status().await.expect("the leader runs");
+        status.peers.iter().any(|peer| peer.id == gone && !peer.recently_active)
+    })
+    .await;
     let refused = members(&cluster.members[leader]).await.member_remove(request).await.expect_err("unsafe");
     is(&refused, Code::Unavailable, "unhealthy cluster");
 }
@@ -160,14 +167,8 @@ async fn alarms_are_shared_have_effect_and_are_lowered() {
     assert_eq!(raised, [pb::AlarmMember { member_id: 0, alarm: pb::AlarmType::Nospace.into() }]);
     assert_eq!(post(first, "/v3/lease/grant", &json!({ "TTL": 60 })).await.0, 429, "at once");
     let key = json!({ "key": "Zm9v" });
-    let deadline = Instant::now() + PATIENCE;
-    let refused = loop {
-        let (http, body) = post(first, "/v3/kv/put", &key).await;
-        if http != 200 {
-            break (http, body);
-        }
-        assert!(Instant::now() < deadline, "the alarm has no effect");
-    };
+    let refused =
+        wait_for_value(async || post(first, "/v3/kv/put", &key).await, |(http, _)| *http != 200).await;
     let text = "etcdserver: mvcc: database space exceeded";
     assert_eq!(refused, (429, json!({ "error": text, "code": 8, "message": text })));
     assert_eq!(post(first, "/v3/kv/deleterange", &key).await.0, 200);
@@ -199,13 +200,12 @@ async fn a_state_over_its_quota_takes_only_what_frees_space() {
     let member = &cluster.members[0];
     // The quota counts compressed bytes.
     let value: Vec<u8> = (0..300_000).map(|_| rand::random()).collect();
-    let deadline = Instant::now() + PATIENCE;
     let mut number = 0;
-    while put(member, &format!("/large{number}"), &value, 0).await.is_ok() {
-        assert!(Instant::now() < deadline, "the quota has no effect");
+    eventually("the quota refuses a write", async || {
         number += 1;
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+        put(member, &format!("/large{number}"), &value, 0).await.is_err()
+    })
+    .await;
     let raised = alarm(member, AlarmAction::Get, pb::AlarmType::None).await;
     assert_eq!(raised.len(), 1);
     assert_eq!(raised[0].alarm(), pb::AlarmType::Nospace);
@@ -305,12 +305,10 @@ async fn a_watch_is_lines_of_json_while_its_request_goes_on() {
 
 /// Reads until this text has arrived.
 async fn until(socket: &mut tokio::net::TcpStream, seen: &mut String, text: &str) {
-    let deadline = Instant::now() + PATIENCE;
     let mut bytes = [0; 4096];
     while !seen.contains(text) {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let count = tokio::time::timeout(left, socket.read(&mut bytes)).await;
-        let count = count.unwrap_or_else(|_| panic!("no {text} in {seen}")).expect("still open");
+        let count =
+            finished(&format!("{text} after {seen}"), socket.read(&mut bytes)).await.expect("still open");
         assert!(count > 0, "ended without {text}: {seen}");
         seen.push_str(&String::from_utf8_lossy(&bytes[..count]));
     }

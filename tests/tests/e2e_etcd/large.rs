@@ -6,9 +6,9 @@ use oarlock_proto::etcd::etcdserverpb::{
     self as pb, kv_client::KvClient, range_request::SortOrder, range_request::SortTarget, request_op,
     response_op, watch_client::WatchClient,
 };
+use oarlock_proto::etcd::mvccpb::Event;
 use oarlock_proto::v1::{self, sessions_client::SessionsClient};
-use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, Oarlock};
-use std::time::Duration;
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, Oarlock, call, eventually, finished};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
@@ -120,17 +120,20 @@ async fn without_a_leader_only_serializable_reads_are_answered() {
     let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let survivor = cluster.follower().await;
     let mut kv = kv(&cluster, survivor).await;
-    kv.put(put("/s", "1")).await.expect("put");
-    kv.range(pb::RangeRequest { key: "/s".into(), ..Default::default() }).await.expect("caught up");
+    call(|| async { kv.clone().put(put("/s", "1")).await }).await.expect("put");
+    let current = pb::RangeRequest { key: "/s".into(), ..Default::default() };
+    call(|| async { kv.clone().range(current.clone()).await }).await.expect("caught up");
     for position in (0..3).filter(|position| *position != survivor) {
         cluster.members[position].kill();
     }
     let stale = pb::RangeRequest { key: "/s".into(), serializable: true, ..Default::default() };
-    for _ in 0..20 {
+    eventually("the member knows no leader", async || {
+        let status = cluster.members[survivor].status().await.expect("it runs");
         let reply = kv.range(stale.clone()).await.expect("this member's own state").into_inner();
         assert_eq!(reply.kvs[0].value, "1");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        status.leader_id == 0
+    })
+    .await;
     let reads = pb::TxnRequest { success: vec![range_op(stale.clone())], ..Default::default() };
     assert!(kv.txn(reads).await.expect("a serializable transaction").into_inner().succeeded);
     let fresh = kv.range(pb::RangeRequest { serializable: false, ..stale }).await.expect_err("no quorum");
@@ -237,28 +240,37 @@ async fn a_request_may_be_as_large_as_people_allow() {
         pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
     let requests = futures::stream::iter([create]).chain(futures::stream::pending());
     let mut seen = watch.watch(requests).await.expect("a watch").into_inner();
+    assert!(seen.message().await.expect("no status").expect("it goes on").created);
     let large = |key: String, fill: u8| pb::PutRequest {
         key: key.into(),
         value: vec![fill; LARGE].into(),
         ..Default::default()
     };
     for (fill, member) in [leader, follower].into_iter().enumerate() {
-        let (mut kv, key) = (kv(&cluster, member).await, format!("/9/{fill}"));
-        kv.put(large(key.clone(), fill as u8)).await.expect("the limit allows it");
+        let kv = kv(&cluster, member).await;
+        let key = format!("/9/{fill}");
+        // A busy machine may exceed the member's own timeout.
+        let put = call(|| async { kv.clone().put(large(key.clone(), fill as u8)).await });
+        put.await.expect("the limit allows it");
         let range = pb::RangeRequest { key: key.into(), ..Default::default() };
         let txn = pb::TxnRequest { success: vec![range_op(range.clone())], ..Default::default() };
         for member in 0..3 {
-            let mut kv = self::kv(&cluster, member).await;
-            let found = kv.range(range.clone()).await.expect("read").into_inner().kvs;
+            let kv = self::kv(&cluster, member).await;
+            let found = call(|| async { kv.clone().range(range.clone()).await })
+                .await
+                .expect("read")
+                .into_inner()
+                .kvs;
             assert!(found[0].value.len() == LARGE && found[0].value[0] == fill as u8);
-            kv.txn(txn.clone()).await.expect("read in a transaction");
+            call(|| async { kv.clone().txn(txn.clone()).await }).await.expect("read in a transaction");
         }
     }
-    let mut events = Vec::new();
-    while events.len() < 2 {
-        let next = tokio::time::timeout(Duration::from_secs(20), seen.message()).await.expect("in time");
+    let mut events: Vec<Event> = Vec::new();
+    while !events.iter().any(|event| event.kv.as_ref().is_some_and(|kv| kv.key == "/9/1")) {
+        let next = finished("the events arrive", seen.message()).await;
         events.extend(next.expect("no status").expect("it goes on").events);
     }
+    assert!(events.len() >= 2);
     assert!(events.iter().all(|event| event.kv.as_ref().is_some_and(|kv| kv.value.len() == LARGE)));
     let more = kv(&cluster, leader).await.put(large("/k".repeat(600_000), 0)).await.expect_err("too large");
     assert_eq!(more.message(), "etcdserver: request is too large");

@@ -39,8 +39,9 @@ fn refusal(status: &Status) -> (Code, &str) {
 async fn leases_are_granted_listed_and_revoked() {
     let cluster = Cluster::start(3, &["--election-timeout=8000"]).await;
     let (member, other) = (&cluster.members[0], &cluster.members[1]);
-    let own = grant(member, 77, 100).await.expect("granted");
-    assert_eq!((own.id, own.ttl, own.error.as_str()), (77, 100, ""));
+    let begun = Instant::now();
+    let own = grant(member, 77, 1000).await.expect("granted");
+    assert_eq!((own.id, own.ttl, own.error.as_str()), (77, 1000, ""));
     assert_eq!(own.header.expect("a header").revision, 1);
     let taken = grant(other, 77, 100).await.expect_err("taken");
     assert_eq!(refusal(&taken), (Code::FailedPrecondition, "etcdserver: lease already exists"));
@@ -54,8 +55,9 @@ async fn leases_are_granted_listed_and_revoked() {
     put(member, "k2", b"v", 77).await.expect("written");
     for member in &cluster.members {
         let seen = look(member, 77, true).await;
-        assert_eq!((seen.id, seen.granted_ttl, seen.keys), (77, 100, vec!["k1".into(), "k2".into()]));
-        assert!((90..100).contains(&seen.ttl), "the time that is left is {}", seen.ttl);
+        assert_eq!((seen.id, seen.granted_ttl, seen.keys), (77, 1000, vec!["k1".into(), "k2".into()]));
+        let least = 998 - begun.elapsed().as_secs() as i64;
+        assert!((least..1000).contains(&seen.ttl), "the time that is left is {}", seen.ttl);
         assert!(look(member, 77, false).await.keys.is_empty());
         let gone = look(member, 5, true).await;
         assert_eq!((gone.id, gone.ttl, gone.granted_ttl), (5, -1, 0));
@@ -94,6 +96,7 @@ async fn timely_keep_alives_are_answered_in_order() {
         let ids: Vec<_> = answers.into_inner().map(|answer| answer.expect("confirmed").id).collect().await;
         (ids, begun.elapsed())
     };
+    // Not a timeout: a slower round may change the order, so it does not count.
     let (answered, _) = wait_for_value(renew_all, |(_, took)| *took < OVERTAKEN_AFTER).await;
     assert_eq!(answered, asked);
 }
@@ -103,7 +106,7 @@ async fn many_keep_alives_are_each_answered_once() {
     let cluster = Cluster::start(3, &[]).await;
     let follower = &cluster.members[cluster.follower().await];
     for id in 1..=50 {
-        grant(follower, id, 30 + id).await.expect("granted");
+        grant(follower, id, 600 + id).await.expect("granted");
     }
     let mut asked: Vec<i64> = (0..60_000).map(|n| n % 53).collect();
     let requests: Vec<_> = asked.iter().map(|&id| LeaseKeepAliveRequest { id }).collect();
@@ -116,7 +119,7 @@ async fn many_keep_alives_are_each_answered_once() {
     asked.sort_unstable();
     answers.sort_by_key(|answer| answer.id);
     for (id, answer) in asked.into_iter().zip(answers) {
-        let ttl = if (1..=50).contains(&id) { 30 + id } else { 0 };
+        let ttl = if (1..=50).contains(&id) { 600 + id } else { 0 };
         assert_eq!((answer.id, answer.ttl), (id, ttl));
     }
 }
@@ -125,12 +128,13 @@ async fn many_keep_alives_are_each_answered_once() {
 async fn looking_is_no_sign_of_life_and_an_expiry_is_one_revision() {
     let cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let member = &cluster.members[cluster.follower().await];
-    grant(member, 9, 2).await.expect("granted");
-    for key in ["a/1", "a/2", "a/3"] {
-        put(member, key, b"v", 9).await.expect("written");
-    }
     let mut stream = EtcdWatch::open(member).await.expect("it opens");
-    stream.created(WatchCreateRequest { key: "a".into(), range_end: "b".into(), ..Default::default() }).await;
+    let keys = WatchCreateRequest { key: "a".into(), range_end: "b".into(), ..Default::default() };
+    stream.created(keys).await;
+    grant(member, 9, 3).await.expect("granted");
+    let puts = ["a/1", "a/2", "a/3"].map(|key| put(member, key, b"v", 9));
+    futures::future::try_join_all(puts).await.expect("written");
+    stream.events(3).await;
     let looking = async {
         loop {
             look(member, 9, false).await;
@@ -150,12 +154,13 @@ async fn looking_is_no_sign_of_life_and_an_expiry_is_one_revision() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_that_is_kept_alive_outlives_its_leader() {
     let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
-    let at = cluster.follower().await;
+    let mut at = cluster.follower().await;
     grant(&cluster.members[at], 4, 3).await.expect("granted");
     put(&cluster.members[at], "held", b"v", 4).await.expect("written");
-    let leader = cluster.leader().await;
     for beat in 0..24 {
         if beat == 4 {
+            let leader = cluster.leader().await;
+            at = (leader + 1) % 3;
             cluster.members[leader].kill();
         }
         let member = &cluster.members[at];

@@ -9,7 +9,7 @@ use oarlock_proto::etcd::v3electionpb::{
 };
 use oarlock_proto::etcd::v3lockpb::lock_client::LockClient;
 use oarlock_proto::etcd::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
-use oarlock_test_cluster::{Cluster, MemberProcess, NEVER, PATIENCE, eventually};
+use oarlock_test_cluster::{Cluster, MemberProcess, NEVER, Oarlock, PATIENCE, eventually, stays_pending};
 use oarlock_tests::read;
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -76,9 +76,8 @@ async fn a_lock_is_handed_on_in_order() {
     assert_eq!(again.key, "l/11");
     let second = wait_in_line(&cluster, 1, 0x12).await;
     let third = wait_in_line(&cluster, 2, 0x13).await;
-    let fourth = wait_in_line(&cluster, 0, 0x14).await;
-    tokio::time::sleep(QUIET).await;
-    assert!(!second.is_finished() && !third.is_finished() && !fourth.is_finished());
+    let mut fourth = wait_in_line(&cluster, 0, 0x14).await;
+    assert!(stays_pending(QUIET, &mut fourth).await && !second.is_finished() && !third.is_finished());
 
     // A waiting client learns of the end of its lease at once. A holder loses the lock with its lease.
     revoke(&cluster.members[2], 0x13).await;
@@ -89,8 +88,7 @@ async fn a_lock_is_handed_on_in_order() {
     revoke(&cluster.members[2], 0x11).await;
     let second = won(second).await;
     assert_eq!(second.key, "l/12");
-    tokio::time::sleep(QUIET).await;
-    assert!(!fourth.is_finished());
+    assert!(stays_pending(QUIET, &mut fourth).await);
     let unlock = UnlockRequest { key: second.key };
     LockClient::new(patient(&cluster.members[0]).await).unlock(unlock).await.expect("unlocked");
     assert_eq!(won(fourth).await.key, "l/14");
@@ -119,12 +117,17 @@ async fn a_caller_that_goes_away_leaves_nothing_behind() {
     };
     // One watch is the queue's, and one belongs to the leader's planner of pools.
     eventually("there are two watches", async || has_watches(2).await).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    eventually("both waiters have keys", async || oarlock.json_lines(&["ls", "l/"]).len() == 3).await;
     waiting.abort();
     orphan.abort();
     eventually("two leases are left", async || leases(member).await == 2).await;
     eventually("the waiter's key is gone", async || !has(&cluster, "l/22").await).await;
     eventually("one watch is left", async || has_watches(1).await).await;
     assert!(has(&cluster, "l/21").await, "whoever holds it is not disturbed");
+    // The server's own lease would also end by itself, after a minute.
+    let history = oarlock.text(&["history", "--prefix", "l/"]);
+    assert!(history.contains("closed") && !history.contains("timed out"), "{history}");
 }
 
 async fn campaign(
@@ -173,10 +176,9 @@ async fn leaders_follow_one_another() {
 
     let channel = patient(two).await;
     let request = CampaignRequest { name: "e".into(), lease: 0x32, value: "c".into() };
-    let second = tokio::spawn(async move { ElectionClient::new(channel).campaign(request).await });
+    let mut second = tokio::spawn(async move { ElectionClient::new(channel).campaign(request).await });
     eventually("the candidate has its key", async || has(&cluster, "e/32").await).await;
-    tokio::time::sleep(QUIET).await;
-    assert!(!second.is_finished());
+    assert!(stays_pending(QUIET, &mut second).await);
     let resign = ResignRequest { leader: Some(first.clone()) };
     ElectionClient::new(patient(three).await).resign(resign).await.expect("resigned");
     let second = tokio::time::timeout(PATIENCE, second).await.expect("in time").expect("goes on");

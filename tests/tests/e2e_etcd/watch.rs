@@ -189,8 +189,12 @@ async fn progress_is_told_on_demand_and_when_idle() {
     let mut idle = EtcdWatch::open(member).await.expect("it opens");
     idle.created(WatchCreateRequest { progress_notify: true, ..key("k") }).await;
     let at = put(member, "other", "v").await;
-    for _ in 0..2 {
-        let told = idle.next().await;
+    // A notification may be older than the put.
+    let mut first = idle.next().await;
+    while revision(&first) < at {
+        first = idle.next().await;
+    }
+    for told in [first, idle.next().await] {
         assert_eq!((told.watch_id, told.events.len(), revision(&told)), (0, 0, at));
     }
 }

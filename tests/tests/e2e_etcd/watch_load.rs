@@ -6,7 +6,7 @@ use oarlock_proto::etcd::etcdserverpb::watch_request::RequestUnion;
 use oarlock_proto::etcd::etcdserverpb::{
     CompactionRequest, PutRequest, WatchCreateRequest, WatchProgressRequest, WatchResponse,
 };
-use oarlock_test_cluster::Cluster;
+use oarlock_test_cluster::{Cluster, finished};
 use oarlock_tests::EtcdWatch;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -97,7 +97,8 @@ async fn stream(urls: Vec<String>, number: usize, end: watch::Receiver<i64>) -> 
     let mut watchers: Vec<Watcher> = (0..WATCHES).map(|watch| Watcher::new(number, watch)).collect();
     for attempt in number.. {
         let url = urls[attempt % urls.len()].clone();
-        if let Ok(Ok(open)) = tokio::time::timeout(CALL, EtcdWatch::open_at(url, MetadataMap::new())).await
+        if let Ok(open) =
+            finished("a stream opens or fails", EtcdWatch::open_at(url, MetadataMap::new())).await
             && serve(open, &mut watchers, &end).await.is_ok()
         {
             return watchers;
@@ -241,7 +242,7 @@ async fn a_thousand_watches_see_the_history_as_it_is() {
     tell_end.send(last).expect("the streams go on");
     let (mut all, mut skipped, mut events, mut due) = (History::new(), 0, 0, 0);
     for stream in streams {
-        let watchers = tokio::time::timeout(Duration::from_secs(60), stream).await.expect("they catch up");
+        let watchers = finished("the watches catch up", stream).await;
         for watcher in watchers.expect("the stream goes on") {
             assert!(!watcher.seen.is_empty(), "a watch got no event at all");
             due += watcher.check(&acknowledged, &mut all);

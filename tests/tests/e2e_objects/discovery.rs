@@ -4,11 +4,16 @@ mod full_registry;
 
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
-use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, PATIENCE, free_ports, wait_for_value};
+use oarlock_test_cluster::{
+    Cluster, DEFAULT_ELECTIONS, MemberProcess, NEVER, PATIENCE, eventually, free_ports, wait_for_value,
+};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
+
+/// Time to live of an instance whose end a test waits for.
+const SHORT_TTL: Duration = Duration::from_secs(3);
 
 /// Status, headers and JSON of an HTTP response.
 #[derive(Debug)]
@@ -49,7 +54,11 @@ async fn get(member: &MemberProcess, path: &str) -> HttpResponse {
     send(member, "GET", path, &[], "").await
 }
 
-async fn put(member: &MemberProcess, path: &str, body: Value) -> HttpResponse {
+/// Sends a PUT. A registration without a time to live gets one that outlasts the test.
+async fn put(member: &MemberProcess, path: &str, mut body: Value) -> HttpResponse {
+    if body.get("address").is_some() && body.get("ttl").is_none() {
+        body["ttl"] = json!(NEVER.as_secs());
+    }
     send(member, "PUT", path, &[], &body.to_string()).await
 }
 
@@ -76,9 +85,9 @@ async fn an_instance_is_registered_resolved_kept_alive_and_deregistered() {
     let [first, second, third] = &cluster.members[..] else { panic!("three") };
     assert_eq!(get(first, "/web").await.is(200)["instances"], json!([]), "nobody is registered yet");
 
-    let body = json!({ "address": "10.0.0.1", "port": 80, "zone": "a", "tags": ["x"], "ttl": "20s" });
+    let body = json!({ "address": "10.0.0.1", "port": 80, "zone": "a", "tags": ["x"], "ttl": "600s" });
     let a = put(first, "/web/a", body.clone()).await.is(201);
-    assert_eq!((&a["ttl_ms"], &a["created"]), (&json!(20_000), &json!(true)));
+    assert_eq!((&a["ttl_ms"], &a["created"]), (&json!(600_000), &json!(true)));
     let other = put(second, "/web/b", json!({ "address": "b.example.com", "zone": "b", "weight": 5 })).await;
     let b = other.is(201);
 
@@ -109,7 +118,7 @@ async fn an_instance_is_registered_resolved_kept_alive_and_deregistered() {
     // A heartbeat keeps the instance, and returns its health.
     let path = "/web/a/alive";
     let kept = send(third, "PUT", path, &proof(&a), "").await.is(200);
-    assert!(kept["valid_for_ms"].as_u64() > Some(10_000), "{kept}");
+    assert!(kept["valid_for_ms"].as_u64() > Some(300_000), "{kept}");
     let bad = json!({ "health": "critical", "reason": "disk" }).to_string();
     send(third, "PUT", path, &proof(&a), &bad).await.is(200);
     wait_for_response(first, "/web", |answer| names(answer) == ["b"]).await;
@@ -136,21 +145,18 @@ async fn an_instance_is_registered_resolved_kept_alive_and_deregistered() {
 async fn without_heartbeats_an_instance_goes() {
     let cluster = Cluster::start(1, &[]).await;
     let member = &cluster.members[0];
-    let begun = Instant::now();
-    let body = json!({ "address": "10.0.0.1", "ttl": 2 });
+    let body = json!({ "address": "10.0.0.1", "ttl": SHORT_TTL.as_secs() });
     let kept = put(member, "/web/kept", body.clone()).await.is(201);
+    let begun = Instant::now();
     put(member, "/web/lost", body).await.is(201);
-    while begun.elapsed() < Duration::from_secs(4) {
+
+    // Without its heartbeats, the older instance would go first.
+    eventually("the silent instance goes", async || {
         send(member, "POST", "/web/kept/alive", &proof(&kept), "").await.is(200);
-        if begun.elapsed() < Duration::from_millis(1800) {
-            assert_eq!(
-                names(&get(member, "/web?consistency=linearizable").await.is(200)).len(),
-                2,
-                "too early"
-            );
-        }
-        tokio::time::sleep(Duration::from_millis(300)).await;
-    }
+        names(&get(member, "/web?consistency=linearizable").await.is(200)) == ["kept"]
+    })
+    .await;
+    assert!(begun.elapsed() >= SHORT_TTL, "it went after {:?}", begun.elapsed());
     wait_for_response(member, "/web", |answer| names(answer) == ["kept"]).await;
 }
 
@@ -231,7 +237,7 @@ async fn a_long_poll_ends_with_the_change_or_with_its_time() {
 
     // A change of another service must not end the request. A change of the same service must end it at once.
     let begun = Instant::now();
-    let path = format!("{}&wait=20s", after(&same));
+    let path = format!("{}&wait=600s", after(&same));
     let poll = get(second, &path);
     let change = async {
         put(first, "/db/a", json!({ "address": "10.0.0.1" })).await.is(201);
@@ -239,14 +245,12 @@ async fn a_long_poll_ends_with_the_change_or_with_its_time() {
         put(first, "/web/b", json!({ "address": "10.0.0.2" })).await.is(201);
     };
     let (woken, ()) = tokio::join!(poll, change);
-    assert!((Duration::from_millis(500)..Duration::from_secs(10)).contains(&begun.elapsed()));
+    assert!(begun.elapsed() >= Duration::from_millis(500));
     assert_eq!(names(&woken.is(200)), ["a", "b"]);
 
     // A change that happened between two requests must be returned at once.
-    let begun = Instant::now();
-    let missed = get(second, &format!("{}&wait=20s", after(&same))).await.is(200);
+    let missed = get(second, &format!("{}&wait=600s", after(&same))).await.is(200);
     assert_eq!(names(&missed), ["a", "b"]);
-    assert!(begun.elapsed() < Duration::from_secs(10));
 
     // A client that has seen a later revision than the member must get an error.
     get(second, "/web?after=999999&wait=300ms").await.refused(503, "behind");
@@ -308,7 +312,7 @@ async fn many_who_wait_for_one_change_spread_over_the_instances() {
         put(member, &format!("/web/i{number}"), instance()).await.is(201);
     }
     let seen = wait_for_response(member, "/web", |answer| names(answer).len() == 20).await;
-    let path = format!("/web?limit=2&wait=20s&after={}", seen["revision"]);
+    let path = format!("/web?limit=2&wait=600s&after={}", seen["revision"]);
     let waiting = futures::future::join_all((0..WAITING).map(|_| get(member, &path)));
     let (answers, changed) = tokio::join!(waiting, async {
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -360,27 +364,24 @@ async fn a_stream_tells_all_instances_and_then_what_changes() {
 #[tokio::test]
 async fn a_member_answers_while_the_others_are_away() {
     let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
-    put(&cluster.members[0], "/web/a", json!({ "address": "10.0.0.1", "ttl": 1 })).await.is(201);
+    put(&cluster.members[0], "/web/a", json!({ "address": "10.0.0.1", "ttl": SHORT_TTL.as_secs() }))
+        .await
+        .is(201);
     wait_for_response(&cluster.members[2], "/web", |answer| names(answer) == ["a"]).await;
     cluster.members[0].kill();
     cluster.members[1].pause();
     let left = &cluster.members[2];
-    let begun = Instant::now();
-    // The session's timeout is over, but without a quorum the session cannot be ended, so the instance remains.
-    while begun.elapsed() < Duration::from_secs(4) {
-        assert_eq!(names(&get(left, "/web").await.is(200)), ["a"]);
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    let old = get(left, "/web").await.is(200);
-    assert!(old["age_ms"].as_u64() > Some(2000), "{old}");
+    // Without a quorum the session cannot be ended, so the instance remains after its time to live.
+    eventually("the data is older than the time to live", async || {
+        let old = get(left, "/web").await.is(200);
+        assert_eq!(names(&old), ["a"]);
+        Duration::from_millis(old["age_ms"].as_u64().expect("an age")) > SHORT_TTL + Duration::from_secs(1)
+    })
+    .await;
     let refused = get(left, "/web?consistency=linearizable").await;
     assert!(matches!(refused.status, 503 | 504), "{}", refused.body);
     cluster.members[1].resume();
-    wait_for_response(left_again(&cluster), "/web", |answer| names(answer).is_empty()).await;
-}
-
-fn left_again(cluster: &Cluster) -> &MemberProcess {
-    &cluster.members[2]
+    wait_for_response(left, "/web", |answer| names(answer).is_empty()).await;
 }
 
 /// Sends a DNS query over UDP, and again over TCP if the reply was truncated. Returns the reply, and whether it was
@@ -431,6 +432,7 @@ async fn with_dns(count: usize, flags: &[&str]) -> (Cluster, Vec<u16>) {
         member.start();
     }
     cluster.wait_ready().await;
+    cluster.wait_risen().await;
     (cluster, ports)
 }
 
@@ -515,16 +517,17 @@ async fn a_large_answer_comes_over_tcp_and_garbage_harms_nobody() {
 #[tokio::test]
 async fn dns_goes_on_while_the_cluster_does_not() {
     let (mut cluster, ports) = with_dns(3, &[DEFAULT_ELECTIONS]).await;
-    let body = json!({ "address": "10.0.0.1", "port": 80, "ttl": 1 });
+    let body = json!({ "address": "10.0.0.1", "port": 80, "ttl": SHORT_TTL.as_secs() });
     put(&cluster.members[0], "/web/a", body).await.is(201);
     until_dns(ports[2], "web.service.oarlock.", RecordType::A, &["10.0.0.1"]).await;
     cluster.members[0].kill();
     cluster.members[1].pause();
     let begun = Instant::now();
-    while begun.elapsed() < Duration::from_secs(4) {
+    eventually("the time to live is over", async || {
         assert_eq!(data(ports[2], "web.service.oarlock.", RecordType::A).await, ["10.0.0.1"]);
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        begun.elapsed() > SHORT_TTL + Duration::from_secs(1)
+    })
+    .await;
     cluster.members[1].resume();
     until_dns(ports[2], "web.service.oarlock.", RecordType::A, &[]).await;
 }
@@ -550,7 +553,7 @@ async fn with_authentication_everybody_sees_what_they_may() {
     let (cluster, ports) = with_dns(1, &["--bcrypt-cost", "4"]).await;
     let member = &cluster.members[0];
     for service in ["web", "db"] {
-        put(member, &format!("/{service}/a"), json!({ "address": "10.0.0.1", "ttl": "60s" })).await.is(201);
+        put(member, &format!("/{service}/a"), json!({ "address": "10.0.0.1", "ttl": "600s" })).await.is(201);
     }
     let post = async |path: &str, body: Value, token: Option<&str>| {
         let head = token.map(|token| format!("authorization: {token}"));

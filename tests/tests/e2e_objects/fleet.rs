@@ -124,7 +124,7 @@ async fn start_fleet(cluster: &Cluster, fleet: &Fleet, instances: usize, doomed:
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes long"]
+#[ignore = "needs a quiet machine"]
 async fn the_shards_of_a_dead_tenth_get_new_owners_and_no_other_session_ends() {
     let instances = std::env::var("FLEET_INSTANCES").map_or(50, |text| text.parse().expect("a number"));
     let cluster = Cluster::start(3, &[]).await;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use oarlock_proto::v1::{self, claim_state, shard_state};
 use oarlock_proto::v1::{locks_client::LocksClient, pools_client::PoolsClient};
 use oarlock_proto::v1::{sessions_client::SessionsClient, watch_client::WatchClient};
-use oarlock_test_cluster::{Cluster, PATIENCE};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, PATIENCE, eventually, stays_pending};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
@@ -141,15 +141,17 @@ async fn only_the_secret_opens_the_claims_of_a_session() {
 
 /// Reads messages until the stream ends, or is silent for three heartbeats.
 async fn until_silent<T>(stream: &mut Streaming<T>) {
-    let read = async {
-        while let Ok(Ok(Some(_))) = tokio::time::timeout(Duration::from_secs(6), stream.message()).await {}
-    };
-    tokio::time::timeout(PATIENCE, read).await.expect("the heartbeats go on");
+    eventually("the heartbeats stop", async || {
+        let mut has_ended = false;
+        let read = async { has_ended = !matches!(stream.message().await, Ok(Some(_))) };
+        stays_pending(Duration::from_secs(6), read).await || has_ended
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn heartbeats_come_only_while_the_member_reaches_a_majority() {
-    let cluster = Cluster::start(3, &[]).await;
+    let cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let session = RawSession::open(&cluster).await;
     let mut claims = session.follow_claims().await;
     let mut shards = session.follow_shards("nobody").await;

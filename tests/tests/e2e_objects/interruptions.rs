@@ -5,10 +5,10 @@ use oarlock_client::pool::{Policy, Shards};
 use oarlock_client::recipes::{Barrier, Counter, DoubleBarrier, Latch, MaxRegister, Queue};
 use oarlock_client::registry::Instance;
 use oarlock_client::{Client, Result, Session, all, op};
-use oarlock_test_cluster::{Cluster, PATIENCE};
+use oarlock_test_cluster::{Cluster, PATIENCE, Polling};
 use std::task::Poll;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 const POOL: &str = "pool";
 const QUEUE: &str = "/queue";
@@ -83,10 +83,9 @@ async fn taken(client: &Client) -> Vec<String> {
 }
 
 async fn assert_nothing_stays_taken(client: &Client, after: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let mut polling = Polling::start();
     while let taken @ [_, ..] = &taken(client).await[..] {
-        assert!(Instant::now() < deadline, "after {after}: {taken:?}");
-        sleep(Duration::from_millis(20)).await;
+        sleep(polling.next_pause(|| format!("after {after}: {taken:?}"))).await;
     }
 }
 
@@ -143,6 +142,7 @@ async fn a_call_that_reports_no_effect_in_an_outage_has_none_afterwards() {
     drop((member, hold, instance.expect("registered"), inside, claim));
     let all_calls = HOLDS.iter().chain(WRITES).enumerate().map(async |(position, (text, calls))| {
         let name = format!("name-{position}-");
+        // Not a timeout: it drops the calls that wait for longer than their deadline, and none can succeed.
         let result = timeout(Duration::from_secs(7), calls(session.clone(), name.clone())).await;
         assert!(!matches!(result, Ok(Ok(()))), "{text} succeeds without a cluster");
         matches!(result, Ok(Err(error)) if error.had_no_effect()).then_some((text, name))

@@ -4,8 +4,8 @@
 use futures::StreamExt;
 use oarlock_client::{Client, Error, Hold, LossCause, Observed, Session, Token};
 use oarlock_proto::v1::object_refusal::Reason;
-use oarlock_test_cluster::{Cluster, NEVER, PATIENCE};
-use std::sync::{Arc, Mutex};
+use oarlock_test_cluster::{Cluster, NEVER, PATIENCE, eventually, finished};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 async fn client(cluster: &Cluster) -> Client {
@@ -16,18 +16,11 @@ async fn session(client: &Client, timeout: Duration) -> Session {
     client.session().timeout(timeout).open().await.expect("it opens")
 }
 
-async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, future).await {
-        Ok(value) => value,
-        Err(_) => panic!("{what} took longer than {PATIENCE:?}"),
-    }
-}
-
-/// Kills the leader and starts it again, while other tasks continue their calls.
+/// Kills the leader and starts it again when it has a successor, while other tasks continue their calls.
 async fn kill_leader(cluster: &mut Cluster) {
     let leader = cluster.leader().await;
     cluster.members[leader].kill();
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    cluster.leader().await;
     cluster.members[leader].start();
     cluster.wait_ready().await;
 }
@@ -66,8 +59,10 @@ async fn twenty_waiters_are_granted_in_order_while_the_leader_is_killed() {
     let token = first.token().expect("held").revision;
     first.release().await.expect("held");
     kill_leader(&mut cluster).await;
-    soon("all grants", async { while tasks.join_next().await.transpose().expect("no panic").is_some() {} })
-        .await;
+    finished("all grants", async {
+        while tasks.join_next().await.transpose().expect("no panic").is_some() {}
+    })
+    .await;
     let order = order.lock().expect("no panic").clone();
     let numbers: Vec<usize> = order.iter().map(|(number, _)| *number).collect();
     assert_eq!(numbers, (0..WAITERS).collect::<Vec<_>>(), "in the order of arrival");
@@ -93,20 +88,16 @@ async fn waiters_whose_session_dies_vanish_and_those_behind_move_up() {
     client.close_session(dying.id()).await.expect("an operator ends it");
     closing.close().await.expect("its owner ends it");
     drop(dropped);
-    soon("moving up", async { while positions.next().await != Some(0) {} }).await;
+    finished("moving up", async { while positions.next().await != Some(0) {} }).await;
     assert_eq!(queue(&client, "a").await, [last.claim().request]);
-    assert!(matches!(soon("the news", dead.granted()).await, Err(Error::SessionLost { .. })));
-    assert!(matches!(soon("the news", closed.granted()).await, Err(Error::SessionLost { .. })));
+    assert!(matches!(finished("the news", dead.granted()).await, Err(Error::SessionLost { .. })));
+    assert!(matches!(finished("the news", closed.granted()).await, Err(Error::SessionLost { .. })));
     hold.release().await.expect("held");
-    let last = soon("the grant", last.granted()).await.expect("next in the queue");
+    let last = finished("the grant", last.granted()).await.expect("next in the queue");
     assert_eq!(positions.next().await, None, "who holds has no position");
     drop(last);
-    let free = async {
-        while client.locks().describe("a").await.expect("readable").is_some() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    soon("a dropped hold's release", free).await;
+    let is_free = async || client.locks().describe("a").await.expect("readable").is_none();
+    eventually("a dropped hold is released", is_free).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -122,7 +113,7 @@ async fn trying_timing_out_weights_and_several_at_once() {
     let waited = other.mutex("a").acquire_timeout(Duration::from_millis(200)).await.expect("answered");
     assert!(waited.is_none() && queue(&client, "a").await.is_empty(), "the claim is cancelled");
     let (late, released) = tokio::join!(other.mutex("a").acquire_timeout(PATIENCE), async {
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        eventually("the other one waits", async || !queue(&client, "a").await.is_empty()).await;
         hold.release().await
     });
     released.expect("held");
@@ -135,12 +126,12 @@ async fn trying_timing_out_weights_and_several_at_once() {
     let four = licence(&other, 4).enqueue().await.expect("it waits");
     let small = licence(&one, 1).enqueue().await.expect("it waits");
     two.release().await.expect("held");
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert_eq!(queue(&client, "licences").await, [four.claim().request, small.claim().request]);
     let places = (four.positions().next().await, small.positions().next().await);
     assert_eq!(places, (Some(0), Some(1)), "nobody is overtaken");
     three.release().await.expect("held");
-    let four = soon("the large one", four.granted()).await.expect("next");
-    let small = soon("the small one", small.granted()).await.expect("it fits beside");
+    let four = finished("the large one", four.granted()).await.expect("next");
+    let small = finished("the small one", small.granted()).await.expect("it fits beside");
     let wrong = one.semaphore("licences", 6).try_acquire().await.expect_err("another capacity");
     assert_eq!(wrong.refusal().map(|refusal| refusal.reason()), Some(Reason::Mismatch));
     drop((four, small));
@@ -184,12 +175,12 @@ async fn losses_have_a_cause_and_stale_tokens_are_refused_everywhere() {
 
     let mut requests = hold.revocation_requested();
     client.locks().request_revocation("a", "ops", "upgrade").await.expect("it is held");
-    let request = soon("the request", requests.next()).await.expect("told");
+    let request = finished("the request", requests.next()).await.expect("told");
     assert_eq!((request.by.as_str(), request.reason.as_str()), ("ops", "upgrade"));
 
     let lost = hold.lost();
     client.locks().revoke("a", hold.claim()).await.expect("an operator may");
-    assert_eq!(soon("the loss", lost).await.cause, LossCause::Revoked);
+    assert_eq!(finished("the loss", lost).await.cause, LossCause::Revoked);
     assert!(matches!(hold.token(), Err(Error::NotHeld { .. })) && hold.valid_for().is_zero());
     assert!(is_fenced(&client, token.clone()).await);
     assert!(is_fenced(&client, hold.guard()).await);
@@ -213,7 +204,7 @@ async fn losses_have_a_cause_and_stale_tokens_are_refused_everywhere() {
     let held: Hold = brief.mutex("c").acquire().await.expect("free");
     let lost = held.lost();
     brief.close().await.expect("closed");
-    assert_eq!(soon("the loss", lost).await.cause, LossCause::Closed);
+    assert_eq!(finished("the loss", lost).await.cause, LossCause::Closed);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -226,23 +217,20 @@ async fn a_queue_survives_compaction_of_its_events_and_restarts() {
     let mut observed = client.election("e").observe();
     assert_eq!(observed.next().await.expect("seen").expect("readable"), Observed::Vacant);
     // While all sessions are cut off, the lock is granted, a leader is elected, and all history is compacted.
-    cluster.members[0].pause();
-    tokio::time::sleep(Duration::from_millis(200)).await;
-    cluster.members[0].resume();
     cluster.members[0].kill();
     cluster.members[0].start();
     cluster.wait_ready().await;
     let leader = owner.election("e").campaign("me").await.expect("nobody leads");
     hold.release().await.expect("held");
     cluster.compact(0).await;
-    let waiting = soon("the grant", waiting.granted()).await.expect("next");
+    let waiting = finished("the grant", waiting.granted()).await.expect("next");
     assert!(client.check_token(&waiting.token().expect("held")).await.expect("answered"));
-    let seen = soon("the leader", observed.next()).await.expect("seen").expect("readable");
+    let seen = finished("the leader", observed.next()).await.expect("seen").expect("readable");
     assert!(matches!(seen, Observed::Leader(seen) if seen.token == leader.guard()));
 }
 
 async fn value(observed: &mut oarlock_client::Observation) -> Option<String> {
-    match soon("an observation", observed.next()).await.expect("it goes on").expect("readable") {
+    match finished("an observation", observed.next()).await.expect("it goes on").expect("readable") {
         Observed::Leader(leader) => Some(String::from_utf8_lossy(&leader.value).into_owned()),
         Observed::Vacant => None,
     }
@@ -264,12 +252,12 @@ async fn elections_are_observed_handed_over_and_survive_a_killed_leader() {
     kill_leader(&mut cluster).await;
     assert!(first.token().is_ok(), "a failover of the service is none of the application");
     first.handoff(second.claim()).await.expect("it stands");
-    assert_eq!(soon("the loss", first.lost()).await.cause, LossCause::HandedOff);
-    let second = soon("the lead", second.elected()).await.expect("handed over");
+    assert_eq!(finished("the loss", first.lost()).await.cause, LossCause::HandedOff);
+    let second = finished("the lead", second.elected()).await.expect("handed over");
     assert_eq!(value(&mut observed).await.as_deref(), Some("two"));
     let again = first.stand_again();
     let over = one.election("e").campaign("over").priority(7).preempt().await.expect("it preempts");
-    assert_eq!(soon("the loss", second.lost()).await.cause, LossCause::Preempted);
+    assert_eq!(finished("the loss", second.lost()).await.cause, LossCause::Preempted);
     assert_eq!(value(&mut observed).await.as_deref(), Some("over"));
     let busy = two.election("e").campaign("try").try_lead().await.expect("answered");
     assert_eq!(&busy.expect_err("somebody leads").holders[0].metadata[..], b"over");
@@ -277,7 +265,7 @@ async fn elections_are_observed_handed_over_and_survive_a_killed_leader() {
     // Dropping the candidate would also withdraw it, but later, and it might lead until then.
     assert!(second.stand_again().withdraw().await.expect("it stands again").is_none());
     over.resign().await.expect("it leads");
-    let first = soon("the lead", again.elected()).await.expect("it stood again");
+    let first = finished("the lead", again.elected()).await.expect("it stood again");
     assert_eq!(value(&mut observed).await.as_deref(), Some("one, ready"));
     let token = first.guard();
     first.resign().await.expect("it leads");
@@ -285,8 +273,8 @@ async fn elections_are_observed_handed_over_and_survive_a_killed_leader() {
     assert!(is_fenced(&client, token).await);
 }
 
-/// Acquires a lock, pauses its whole runtime for longer than the session timeout, and continues.
-fn hold_and_pause(endpoints: Vec<String>, held: &std::sync::mpsc::Sender<()>) {
+/// Acquires a lock. When another client waits for it, pauses its whole runtime until `resume` has a message.
+fn hold_and_pause(endpoints: Vec<String>, held: &mpsc::Sender<()>, resume: &mpsc::Receiver<()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let client = Client::connect(endpoints).await.expect("a member answers");
@@ -295,12 +283,14 @@ fn hold_and_pause(endpoints: Vec<String>, held: &std::sync::mpsc::Sender<()>) {
         let hold = lock.acquire().await.expect("free");
         let (lost, token) = (hold.lost(), hold.token().expect("held"));
         held.send(()).expect("the test waits");
-        std::thread::sleep(Duration::from_secs(6));
+        let has_waiter = async || client.locks().why("a").await.expect("readable").edges.len() == 1;
+        eventually("the other one waits", has_waiter).await;
+        resume.recv().expect("the other one gets the lock");
         assert!(matches!(hold.token(), Err(Error::NotHeld { .. })), "its clock says so at once");
         assert!(is_fenced(&client, token).await);
-        let cause = soon("the loss", lost).await.cause;
+        let cause = finished("the loss", lost).await.cause;
         assert!(matches!(cause, LossCause::Expired | LossCause::Unconfirmed), "{cause}");
-        assert!(soon("the session's end", session.lost()).await.is_some());
+        assert!(finished("the session's end", session.lost()).await.is_some());
     });
 }
 
@@ -308,15 +298,16 @@ fn hold_and_pause(endpoints: Vec<String>, held: &std::sync::mpsc::Sender<()>) {
 async fn a_holder_that_stood_still_wakes_up_fenced() {
     let cluster = Cluster::start(1, &[]).await;
     let client = client(&cluster).await;
-    let (held, paused) = std::sync::mpsc::channel();
+    let (held, paused) = mpsc::channel();
+    let (resume, resumed) = mpsc::channel();
     let endpoints = cluster.endpoints();
-    let holder = std::thread::spawn(move || hold_and_pause(endpoints, &held));
+    let holder = std::thread::spawn(move || hold_and_pause(endpoints, &held, &resumed));
     tokio::task::block_in_place(|| paused.recv()).expect("it holds");
     let waiter = session(&client, NEVER).await;
     let waiting = waiter.mutex("a").enqueue().await.expect("it waits");
-    assert_eq!(client.locks().why("a").await.expect("readable").edges.len(), 1);
-    let next = soon("the grant", waiting.granted()).await.expect("next");
+    let next = finished("the grant", waiting.granted()).await.expect("next");
     client.put("/guarded", "mine").guard(next.guard()).await.expect("current");
+    resume.send(()).expect("the holder waits");
     tokio::task::block_in_place(|| holder.join()).expect("what the holder saw was right");
     assert_eq!(client.get("/guarded").await.expect("readable").expect("written").value, "mine");
     assert!(client.check_token(&next.token().expect("held")).await.expect("answered"));

@@ -6,12 +6,13 @@ use futures::StreamExt;
 use oarlock_client::pool::{Assignment, Policy, ShardLoss, Shards, slot_of};
 use oarlock_client::wire::pool_refusal::Reason;
 use oarlock_client::{Client, Error};
-use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, eventually};
+use oarlock_test_cluster::{Cluster, NEVER, Oarlock, PATIENCE, eventually, free_ports, wait_for_value};
 use oarlock_tests::pools::{ActiveWorkers, RouteRecord, Worker};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-const TTL: Duration = Duration::from_secs(5);
+/// Session timeout of a worker whose end a test waits for.
+const SHORT_TTL: Duration = Duration::from_secs(5);
 const SLOTS: u32 = 16;
 
 /// Waits until the number of shards of each of these members is in this range.
@@ -37,7 +38,11 @@ async fn settled(
 }
 
 async fn worker(cluster: &Cluster, name: &str, active: &ActiveWorkers) -> Worker {
-    Worker::start(cluster.endpoints(), "fleet", name, TTL, active).await
+    Worker::start(cluster.endpoints(), "fleet", name, NEVER, active).await
+}
+
+async fn mortal_worker(cluster: &Cluster, name: &str, active: &ActiveWorkers) -> Worker {
+    Worker::start(cluster.endpoints(), "fleet", name, SHORT_TTL, active).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,7 +55,7 @@ async fn a_fleet_whose_members_come_and_go() {
     let first = worker(&cluster, "w1", &active).await;
     let second = worker(&cluster, "w2", &active).await;
     let third = worker(&cluster, "w3", &active).await;
-    let fourth = worker(&cluster, "w4", &active).await;
+    let fourth = mortal_worker(&cluster, "w4", &active).await;
     settled(&record, &active, &["w1", "w2", "w3", "w4"], 4..=4).await;
 
     // A drained member must hand all its shards to prepared successors, and no other shard may move.
@@ -64,7 +69,7 @@ async fn a_fleet_whose_members_come_and_go() {
 
     // A new member must get no more than its share.
     let before = record.len();
-    let fourth = worker(&cluster, "w4", &active).await;
+    let fourth = mortal_worker(&cluster, "w4", &active).await;
     settled(&record, &active, &["w1", "w2", "w3", "w4"], 4..=5).await;
     assert_eq!(record.unowned_since(before).len(), 0);
     assert!(record.grants_since(before) <= 4, "{} moved", record.grants_since(before));
@@ -105,8 +110,8 @@ async fn orders_tokens_and_routes() {
     let routes = client.pool("fleet").routes().persist(&file).await.expect("a table");
     assert_eq!(routes.slots(), SLOTS);
     let active = ActiveWorkers::default();
-    let one = worker(&cluster, "w1", &active).await;
-    let two = worker(&cluster, "w2", &active).await;
+    let one = mortal_worker(&cluster, "w1", &active).await;
+    let two = mortal_worker(&cluster, "w2", &active).await;
     balanced(&active, &["w1", "w2"], 8..=8).await;
     orders(&client, &active, &one, &two).await;
     fencing(&client, &one, &two).await;
@@ -121,13 +126,16 @@ async fn orders_tokens_and_routes() {
         })
         .await;
     assert_eq!(route.at.address, format!("{owner}:80"));
-    tokio::time::sleep(Duration::from_millis(1500)).await; // the file may lag behind by a second
+    // The file is written in the background. A client without a cluster can only read it.
+    let nowhere = [format!("http://127.0.0.1:{}", free_ports(1)[0])];
+    let reader = Client::builder().deadline(Duration::from_millis(100)).connect_lazy(nowhere).expect("a URL");
+    let saved = async || reader.pool("fleet").routes().persist(&file).await.ok()?.lookup(&slot)?.primary;
+    wait_for_value(saved, |saved| saved.as_ref() == Some(&route)).await;
     for member in &mut cluster.members {
         member.kill();
     }
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    eventually("the routes age", async || routes.age() >= Some(Duration::from_secs(1))).await;
     assert_eq!(routes.lookup(&slot).and_then(|route| route.primary), Some(route.clone()));
-    assert!(routes.age().is_some_and(|age| age >= Duration::from_secs(1)), "{:?}", routes.age());
     let lonely = Client::builder().connect_lazy(cluster.endpoints()).expect("URLs");
     let kept = lonely.pool("fleet").routes().persist(&file).await.expect("the file has it");
     assert_eq!(kept.lookup(&slot).and_then(|route| route.primary), Some(route));
@@ -201,7 +209,7 @@ async fn named_shards_come_and_go() {
     let policy = Policy { secondaries: 1, ..Policy::default() };
     pools.create("topics", Shards::Named, policy).await.expect("made");
     pools.add_shards("topics", vec![("a".into(), 1), ("b".into(), 5)]).await.expect("named");
-    let session = client.session().timeout(TTL).open().await.expect("a session");
+    let session = client.session().timeout(NEVER).open().await.expect("a session");
     let mut member = session.pool("topics").join("t1").start().await.expect("a pool");
     let mut assigned = Vec::new();
     while assigned.len() < 2 {
@@ -213,7 +221,7 @@ async fn named_shards_come_and_go() {
     assert_eq!(assigned, ["a", "b"]);
 
     // The second member only keeps copies.
-    let other = client.session().timeout(TTL).open().await.expect("a session");
+    let other = client.session().timeout(NEVER).open().await.expect("a session");
     let mut second = other.pool("topics").join("t2").start().await.expect("a pool");
     let is_copy = |assignment: &Assignment| matches!(assignment, Assignment::Copy { .. });
     let copy = loop {
@@ -225,15 +233,8 @@ async fn named_shards_come_and_go() {
         }
     };
     second.ready(copy.clone()).await.expect("a member");
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let shard = pools.shard("topics", copy.clone()).await.expect("there");
-        if shard.secondaries.iter().any(|one| one.ready) {
-            break;
-        }
-        assert!(Instant::now() < deadline, "the copy is warm: {shard:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let describe = async || pools.shard("topics", copy.clone()).await.expect("there");
+    wait_for_value(describe, |shard| shard.secondaries.iter().any(|one| one.ready)).await;
 
     // The owner of a removed shard is asked to release it. When the shard is added again, it has no former owner.
     let routes = client.pool("topics").routes().await.expect("a table");
@@ -264,10 +265,10 @@ async fn named_shards_come_and_go() {
 async fn a_restart_under_the_same_name_waits_for_the_old_session() {
     let cluster = Cluster::start(1, &[]).await;
     let client = Client::connect(cluster.endpoints()).await.expect("connected");
-    let policy = Policy { reassign_delay: Duration::from_secs(30), ..Policy::default() };
+    let policy = Policy { reassign_delay: NEVER, ..Policy::default() };
     client.pools().create("fleet", Shards::Slots(SLOTS), policy).await.expect("made");
     let active = ActiveWorkers::default();
-    let one = worker(&cluster, "w1", &active).await;
+    let one = mortal_worker(&cluster, "w1", &active).await;
     let _two = worker(&cluster, "w2", &active).await;
     balanced(&active, &["w1", "w2"], 8..=8).await;
     let record = RouteRecord::begin(cluster.endpoints(), "fleet");
@@ -307,7 +308,7 @@ async fn the_command_line() {
     let told = directory.path().join("told");
     let script = format!("echo up $OARLOCK_INSTANCE; cat > {}", told.display());
     let arguments =
-        ["pool", "join", "jobs", "--instance", "j1", "--zone", "z", "--address", "j1:80", "--ttl", "3s"];
+        ["pool", "join", "jobs", "--instance", "j1", "--zone", "z", "--address", "j1:80", "--ttl", "1h"];
     let mut command = oarlock.command(&[&arguments[..], &["--", "sh", "-c", &script]].concat());
     let mut joined = oarlock.start(&mut command);
     let status = || oarlock.json(&["pool", "status", "jobs", "--shards"]);

@@ -16,15 +16,17 @@ use oarlock_client::recipes::{
     Barrier, Counter, DoubleBarrier, Group, Ids, Informer, Latch, MaxRegister, Queue,
 };
 use oarlock_client::{Client, Error, Session, op, prefix};
-use oarlock_test_cluster::{Cluster, PATIENCE, eventually};
+use oarlock_test_cluster::{Cluster, NEVER, PATIENCE, eventually, finished, stays_pending, wait_for_value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// Session timeout of a participant whose end a test waits for.
+const MORTAL_SESSION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for which an item of a queue is held back.
+const ITEM_DELAY: Duration = Duration::from_secs(2);
 /// Time without interruptions, which is much longer than an election.
 const CALM: Duration = Duration::from_secs(6);
 const SHORT: Duration = Duration::from_millis(500);
@@ -34,17 +36,11 @@ async fn connect(endpoints: Vec<String>) -> Client {
 }
 
 async fn open(client: &Client) -> Session {
-    client.session().timeout(Duration::from_secs(20)).open().await.expect("sessions can be opened")
-}
-
-/// Waits for `work`, which must end in time.
-async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
-    let late = |_| panic!("not within {PATIENCE:?}: {what}");
-    tokio::time::timeout(PATIENCE, work).await.unwrap_or_else(late)
+    client.session().timeout(NEVER).open().await.expect("sessions can be opened")
 }
 
 async fn next<S: Stream + Unpin>(what: &str, stream: &mut S) -> S::Item {
-    soon(what, stream.next()).await.expect("the stream goes on")
+    finished(what, stream.next()).await.expect("the stream goes on")
 }
 
 /// Kills the leader, waits for a new one, and starts the old one again.
@@ -72,7 +68,12 @@ impl Mortal {
             .expect("threads can be made");
         runtime.spawn(async move {
             let client = connect(endpoints).await;
-            let session = client.session().timeout(TIMEOUT).open().await.expect("sessions can be opened");
+            let session = client
+                .session()
+                .timeout(MORTAL_SESSION_TIMEOUT)
+                .open()
+                .await
+                .expect("sessions can be opened");
             life(session).await;
             std::future::pending::<()>().await;
         });
@@ -96,7 +97,7 @@ async fn an_informer_follows_and_never_empties() {
     let builder = Client::builder().discover(false);
     let there = builder.connect([cluster.members[alone].client_url()]).await.expect("it serves");
     let numbers: Informer<i64> = Informer::json(&there, prefix("/i/"));
-    soon("the first listing", numbers.synced()).await.expect("allowed");
+    finished("the first listing", numbers.synced()).await.expect("allowed");
     let mut deltas = numbers.deltas();
     for number in 0..20 {
         let delta = next("what is there", &mut deltas).await;
@@ -110,11 +111,12 @@ async fn an_informer_follows_and_never_empties() {
     client.delete("/i/01").await.expect("two of three serve");
     let other = (alone + 1) % 3;
     cluster.compact(other).await;
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    eventually("it says why", async || numbers.failure().is_some()).await;
     assert_eq!(numbers.snapshot().len(), 20, "it keeps what it has");
     assert_eq!(numbers.get("/i/00").map(|item| item.value), Some(0));
-    assert!(numbers.age().is_some_and(|age| age >= away.elapsed()), "and says how old it is");
-    eventually("it says why", async || numbers.failure().is_some()).await;
+    let outage = away.elapsed();
+    assert!(numbers.age() >= Some(outage), "and says how old it is");
+    let restarted = Instant::now();
     cluster.members[alone].start();
     // After a compaction, the informer reports only differences, in any order.
     let (one, two) = (next("a difference", &mut deltas).await, next("another", &mut deltas).await);
@@ -124,15 +126,15 @@ async fn an_informer_follows_and_never_empties() {
         matches!(&changed, Delta::Upsert { item, previous: Some(_) } if item.value == 100),
         "{changed:?}"
     );
-    eventually("it is current", async || numbers.age().is_some_and(|age| age < Duration::from_secs(6))).await;
+    eventually("it is current", async || numbers.age().is_some_and(|age| age < restarted.elapsed())).await;
     assert!(numbers.failure().is_none());
 
     cluster.members.iter_mut().for_each(oarlock_test_cluster::MemberProcess::kill);
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    eventually("it misses the cluster", async || numbers.failure().is_some()).await;
     assert_eq!(numbers.iter().count(), 19, "without a cluster, too");
     cluster.members.iter_mut().for_each(oarlock_test_cluster::MemberProcess::start);
     let revision = client.put("/i/99", "99").await.expect("the cluster is back").revision;
-    soon("the write", numbers.reached(revision)).await;
+    finished("the write", numbers.reached(revision)).await;
     assert_eq!(numbers.get("/i/99").map(|item| item.value), Some(99));
     assert!(matches!(next("it", &mut deltas).await, Delta::Upsert { item, .. } if item.value == 99));
 }
@@ -142,7 +144,7 @@ async fn follow_changes(
     numbers: &Informer<i64>,
     deltas: &mut (impl Stream<Item = Delta<i64>> + Unpin),
 ) {
-    let session = client.session().timeout(TIMEOUT).open().await.expect("opened");
+    let session = open(client).await;
     session.put_ephemeral("/i/mine", "7").await.expect("written");
     assert!(
         matches!(next("the key", deltas).await, Delta::Upsert { item, .. } if item.owner == session.id())
@@ -152,7 +154,7 @@ async fn follow_changes(
     let gone = next("its end", deltas).await;
     assert!(matches!(&gone, Delta::Remove { session, cause: Some(_), .. } if *session == id), "{gone:?}");
     let written = client.put("/i/02", "no number").await.expect("written");
-    soon("the bad value", numbers.reached(written.revision)).await;
+    finished("the bad value", numbers.reached(written.revision)).await;
     assert_eq!(numbers.get("/i/02").map(|item| item.value), Some(2), "the last good value stays");
     assert_eq!(numbers.undecodable().len(), 1);
     client.put("/i/02", "22").await.expect("written");
@@ -171,15 +173,15 @@ async fn barriers_hold_and_let_go() {
     assert!(barrier.raise("closed for now").await.expect("raised"));
     assert!(!barrier.raise("again").await.expect("it is up"));
     assert_eq!(barrier.wait_for(SHORT).await.expect("waited"), None);
-    let waiting = tokio::spawn({
+    let mut waiting = tokio::spawn({
         let barrier = barrier.clone();
         async move { barrier.wait().await }
     });
-    tokio::time::sleep(SHORT).await;
+    assert!(stays_pending(SHORT, &mut waiting).await);
     depose(&mut cluster).await;
     assert!(barrier.lift().await.expect("lifted"));
     barrier.raise("for those who come later").await.expect("raised");
-    let lifted = soon("the lifting", waiting).await.expect("no panic").expect("waited");
+    let lifted = finished("the lifting", waiting).await.expect("no panic").expect("waited");
     assert_eq!(lifted.how, How::Request);
     assert!(barrier.lift().await.expect("lifted") && !barrier.lift().await.expect("down"));
 
@@ -187,14 +189,9 @@ async fn barriers_hold_and_let_go() {
         let barrier = Barrier::new(session.client(), "/b/gate");
         barrier.raise_for(&session, "busy").await.expect("raised");
     });
-    soon("the owner", async {
-        while barrier.raised().await.expect("read").is_none() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
+    eventually("the owner raises it", async || barrier.raised().await.expect("read").is_some()).await;
     owner.die();
-    assert_eq!(soon("its end", barrier.wait()).await.expect("waited").how, How::OwnerGone);
+    assert_eq!(finished("its end", barrier.wait()).await.expect("waited").how, How::OwnerGone);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -218,7 +215,7 @@ async fn double_barriers_outlive_their_participants() {
     depose(&mut cluster).await;
     let mut seen = Vec::new();
     for walk in walks {
-        seen.push(soon("the walk", walk).await.expect("no panic"));
+        seen.push(finished("the walk", walk).await.expect("no panic"));
     }
     assert!(seen[0] == seen[1] && seen[1] == seen[2], "all were in the same generations: {seen:?}");
     assert!(seen[0].is_sorted_by(|one, next| one < next));
@@ -244,25 +241,21 @@ async fn one_dies_before(cluster: &Cluster, client: &Client, sessions: &[Session
     participants(&there, 2).await;
     mortal.die();
     participants(&there, 1).await;
-    let second = tokio::spawn({
+    let mut second = tokio::spawn({
         let barrier = DoubleBarrier::new(&sessions[1], "/d/before", 3);
         async move { barrier.pass().await }
     });
-    tokio::time::sleep(SHORT).await;
-    assert!(!first.is_finished() && !second.is_finished(), "two are not three");
+    participants(&there, 2).await;
+    assert!(stays_pending(SHORT, &mut second).await && !first.is_finished(), "two are not three");
     let third = DoubleBarrier::new(&sessions[2], "/d/before", 3).pass().await.expect("passed");
     for other in [first, second] {
-        assert_eq!(soon("the others", other).await.expect("no panic").expect("passed"), third);
+        assert_eq!(finished("the others", other).await.expect("no panic").expect("passed"), third);
     }
 }
 
 async fn participants(there: &Participants, count: usize) {
-    soon("the participants", async {
-        while there.read().await.expect("read").participants.len() != count {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
+    wait_for_value(async || there.read().await.expect("read").participants.len(), |found| *found == count)
+        .await;
 }
 
 /// A participant dies after it has passed the barrier. The other one must be able to leave.
@@ -274,7 +267,7 @@ async fn one_dies_inside(cluster: &Cluster, client: &Client, sessions: &[Session
         std::future::pending::<()>().await;
     });
     let inside = DoubleBarrier::new(&sessions[0], "/d/inside", 2).enter().await.expect("entered");
-    assert_eq!(soon("the other", entered).await.expect("it lives"), inside.generation());
+    assert_eq!(finished("the other", entered).await.expect("it lives"), inside.generation());
     assert!(!inside.leave_for(SHORT).await.expect("left"), "the other is still inside");
     let again = DoubleBarrier::new(&sessions[0], "/d/inside", 2);
     assert!(again.enter_for(SHORT).await.expect("asked").is_none(), "nobody laps the others");
@@ -282,7 +275,7 @@ async fn one_dies_inside(cluster: &Cluster, client: &Client, sessions: &[Session
     participants(&Participants::new(client, "/d/inside"), 0).await;
     // Two others begin the next round, although the last participant of the previous round has not left.
     let (one, two) = (again.pass(), DoubleBarrier::new(&sessions[1], "/d/inside", 2));
-    let (one, two) = soon("the next generation", futures::future::join(one, two.pass())).await;
+    let (one, two) = finished("the next generation", futures::future::join(one, two.pass())).await;
     assert_eq!(one.expect("passed"), two.expect("passed"));
 }
 
@@ -294,10 +287,10 @@ async fn all_die_inside(cluster: &Cluster, client: &Client, sessions: &[Session;
     };
     let mortals = [Mortal::live(cluster.endpoints(), inside), Mortal::live(cluster.endpoints(), inside)];
     let mine = DoubleBarrier::new(&sessions[0], "/d/all", 3).enter().await.expect("entered");
-    let leaving = tokio::spawn(mine.leave());
-    tokio::time::sleep(SHORT).await;
+    let mut leaving = tokio::spawn(mine.leave());
+    assert!(stays_pending(SHORT, &mut leaving).await, "the others are still inside");
     mortals.into_iter().for_each(Mortal::die);
-    soon("their end", leaving).await.expect("no panic").expect("left");
+    finished("their end", leaving).await.expect("no panic").expect("left");
     assert!(client.range(prefix("/d/all/")).await.expect("read").records.is_empty());
 }
 
@@ -313,7 +306,7 @@ async fn patience_ends(client: &Client, sessions: &[Session; 3]) {
     participants(&there, 1).await;
     // The one that reads the other's entry first is refused and withdraws, so only one of them may get the error.
     let other = DoubleBarrier::new(&sessions[1], "/d/patience", 3);
-    let refused = soon("the refusal", async {
+    let refused = finished("the refusal", async {
         tokio::select! {
             second = other.enter() => second.map(|inside| inside.generation()),
             first = &mut waiting => first.expect("no panic"),
@@ -332,7 +325,7 @@ async fn patience_ends(client: &Client, sessions: &[Session; 3]) {
     });
     participants(&there, 1).await;
     assert_eq!(there.remove(sessions[0].id()).await.expect("removed"), 1);
-    assert!(soon("it", removed).await.expect("no panic").is_err(), "it was taken out");
+    assert!(finished("it", removed).await.expect("no panic").is_err(), "it was taken out");
     let alone = DoubleBarrier::new(&sessions[2], "/d/alone", 1);
     assert!(alone.pass().await.expect("passed") < alone.pass().await.expect("passed"));
 }
@@ -357,11 +350,15 @@ async fn latches_count_down_once_for_each_name() {
     assert_eq!(latch.wait_for(SHORT).await.expect("waited"), None);
     latch.arrive("c").await.expect("arrived");
     latch.reset(1).await.expect("reset");
-    assert_eq!(soon("the count", waiting).await.expect("no panic").expect("waited"), Passed::Complete);
+    assert_eq!(finished("the count", waiting).await.expect("no panic").expect("waited"), Passed::Complete);
     let waiting = wait();
-    tokio::time::sleep(TIMEOUT).await;
-    latch.reset(2).await.expect("reset");
-    assert_eq!(soon("the reset", waiting).await.expect("no panic").expect("waited"), Passed::Reset);
+    // A reset before the wait has begun does not end it.
+    eventually("a reset ends the wait", async || {
+        latch.reset(2).await.expect("reset");
+        waiting.is_finished()
+    })
+    .await;
+    assert_eq!(finished("the reset", waiting).await.expect("no panic").expect("waited"), Passed::Reset);
     assert_eq!(latch.arrived().await.expect("read"), Vec::<String>::new());
     latch.remove().await.expect("removed");
     assert!(client.range(prefix("/l/")).await.expect("read").records.is_empty());
@@ -395,12 +392,12 @@ async fn numbers_are_counted_and_given_out_once() {
     let giving: Vec<_> = giving.collect();
     depose(&mut cluster).await;
     for task in adding {
-        soon("adding", task).await.expect("no panic");
+        finished("adding", task).await.expect("no panic");
     }
     assert_eq!(Counter::new(&client, "/n/sum").get().await.expect("read"), 800, "exactly once");
     let mut all = BTreeSet::new();
     for task in giving {
-        let got = soon("ids", task).await.expect("no panic");
+        let got = finished("ids", task).await.expect("no panic");
         assert!(got.is_sorted(), "ids of one process grow");
         assert!(got.into_iter().all(|id| all.insert(id)), "no id twice");
     }
@@ -454,7 +451,7 @@ async fn groups_know_their_members() {
     assert!(matches!(next("the other", &mut changes).await, Change::Joined(member) if member.name == "two"));
     depose(&mut cluster).await;
     me.set_state(State::Ready).await.expect("set");
-    let ready = soon("both", group.until_ready(2)).await;
+    let ready = finished("both", group.until_ready(2)).await;
     assert_eq!(ready.iter().map(|member| member.name.as_str()).collect::<Vec<_>>(), ["one", "two"]);
     assert!(matches!(next("ready", &mut changes).await,
         Change::Changed { now, before } if (before.state, now.state) == (State::Joining, State::Ready)));
@@ -470,7 +467,7 @@ async fn groups_know_their_members() {
     assert!(client.check_token(&token).await.expect("checked"));
     mortal.die();
     let joining = group.join_when_free(&session, "two", "10.0.0.3".into(), State::Draining);
-    let two = soon("the name", joining).await.expect("joined");
+    let two = finished("the name", joining).await.expect("joined");
     assert!(!client.check_token(&token).await.expect("checked"));
     let left = next("its end", &mut changes).await;
     assert!(
@@ -480,7 +477,7 @@ async fn groups_know_their_members() {
     assert!(matches!(next("the successor", &mut changes).await,
         Change::Joined(member) if member.state == State::Draining && member.data == "10.0.0.3"));
     two.set_data("10.0.0.4".into()).await.expect("set");
-    soon("the data", group.until(|all| all.iter().any(|m| m.data == "10.0.0.4").then_some(()))).await;
+    finished("the data", group.until(|all| all.iter().any(|m| m.data == "10.0.0.4").then_some(()))).await;
     two.leave().await.expect("left");
     drop(me);
     session.close().await.expect("closed");
@@ -503,6 +500,25 @@ async fn every_item_is_completed_once() {
     let client = connect(cluster.endpoints()).await;
     let putter = open(&client).await;
     let queue = Queue::new(&putter, "/q/work").attempts(10);
+    // Workers claim items and die, repeatedly. Their items must not be free before their sessions have ended.
+    let holders = Arc::new(AtomicUsize::new(0));
+    let mortals: Vec<_> = (0..2)
+        .map(|_| {
+            let queue = queue.clone();
+            let holders = holders.clone();
+            Mortal::live(cluster.endpoints(), move |session| async move {
+                let mut worker = queue.worker(&session, "mortal");
+                let _held = [worker.claim().await.expect("claimed"), worker.claim().await.expect("claimed")];
+                holders.fetch_add(1, SeqCst);
+                std::future::pending::<()>().await;
+            })
+        })
+        .collect();
+    for _ in 0..4 {
+        queue.put("spare").await.expect("put");
+    }
+    eventually("the workers that will die have items", async || holders.load(SeqCst) == 2).await;
+
     let workers: Vec<_> = (0..3)
         .map(|number| {
             let (client, queue) = (client.clone(), queue.clone());
@@ -518,37 +534,17 @@ async fn every_item_is_completed_once() {
             })
         })
         .collect();
-    // Workers claim items and die, repeatedly. Their items must not be free before their sessions have ended.
-    let mortals: Vec<_> = (0..2)
-        .map(|_| {
-            let queue = queue.clone();
-            Mortal::live(cluster.endpoints(), move |session| async move {
-                let mut worker = queue.worker(&session, "mortal");
-                let _held = [worker.claim().await.expect("claimed"), worker.claim().await.expect("claimed")];
-                std::future::pending::<()>().await;
-            })
-        })
-        .collect();
     let puts = (0..ITEMS).map(|number| {
         let queue = queue.clone();
         async move { queue.put(format!("{number:03}")).await }
     });
     let putting = tokio::spawn(futures::future::try_join_all(puts.collect::<Vec<_>>()));
     depose(&mut cluster).await;
-    let ids = soon("puts", putting).await.expect("no panic").expect("put");
+    let ids = finished("puts", putting).await.expect("no panic").expect("put");
     assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), ITEMS, "each has an id of its own");
-    for _ in 0..4 {
-        // Put enough items for the workers that will die.
-        queue.put("spare").await.expect("put");
-    }
-    tokio::time::sleep(SHORT).await;
     mortals.into_iter().for_each(Mortal::die);
-    soon("the work", async {
-        while client.range(prefix("/q/work/")).count().await.expect("read") > 0 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    })
-    .await;
+    let remaining = async || client.range(prefix("/q/work/")).count().await.expect("read");
+    wait_for_value(remaining, |count| *count == 0).await;
     workers.iter().for_each(tokio::task::JoinHandle::abort);
     let done = client.range(prefix("/q-done/")).all().await.expect("read").records;
     let (spare, done): (Vec<_>, Vec<_>) = done.iter().partition(|record| record.key.ends_with(b"spare"));
@@ -580,16 +576,11 @@ async fn items_are_tried_again_and_set_aside() {
             let _ = told.send(());
             std::future::pending::<()>().await;
         });
-        soon("the claim", claimed).await.expect("it lives");
+        finished("the claim", claimed).await.expect("it lives");
         mortal.die();
     }
     let burying = tokio::spawn(async move { worker.claim().await.map(|claim| claim.id().to_owned()) });
-    soon("the burial", async {
-        while queue.stats().await.expect("read").dead == 0 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    })
-    .await;
+    eventually("the item is set aside", async || queue.stats().await.expect("read").dead > 0).await;
     assert!(queue.dead(1).await.expect("read")[0].reason.contains("died in attempt 2"));
     assert!(!burying.is_finished(), "nobody gets it");
     burying.abort();
@@ -599,7 +590,7 @@ async fn items_are_tried_again_and_set_aside() {
 
 /// Tests items with priorities and delays, and workers that wait for them.
 async fn items_come_late_and_by_priority(queue: &Queue, session: &Session, worker: &mut Worker) {
-    let waiting = tokio::spawn({
+    let mut waiting = tokio::spawn({
         let mut worker = queue.worker(session, "waiting");
         async move {
             let claim = worker.claim().await?;
@@ -607,13 +598,13 @@ async fn items_come_late_and_by_priority(queue: &Queue, session: &Session, worke
             claim.complete().await.map(|()| payload)
         }
     });
-    tokio::time::sleep(SHORT).await;
+    assert!(stays_pending(SHORT, &mut waiting).await);
     let put = Instant::now();
-    let late = PutOptions { delay: TIMEOUT, ..PutOptions::default() };
+    let late = PutOptions { delay: ITEM_DELAY, ..PutOptions::default() };
     queue.put_with("late", late).await.expect("put");
-    assert_eq!(queue.stats().await.expect("read").delayed, 1);
-    assert_eq!(soon("the late one", waiting).await.expect("no panic").expect("done"), "late");
-    assert!(put.elapsed() >= TIMEOUT, "{:?}", put.elapsed());
+    assert!(queue.stats().await.expect("read").delayed == 1 || put.elapsed() >= ITEM_DELAY);
+    assert_eq!(finished("the late one", waiting).await.expect("no panic").expect("done"), "late");
+    assert!(put.elapsed() >= ITEM_DELAY, "{:?}", put.elapsed());
     let mut expected = vec!["urgent".to_owned()];
     for number in 1..8 {
         expected.push(format!("plain {number}"));
@@ -638,12 +629,14 @@ async fn failures_come_again_then_never(queue: &Queue, session: &Session, worker
     let seen = &queue.peek(1).await.expect("read")[0];
     assert_eq!(seen.claimed, Some((session.id(), "w".to_owned())));
     let failed = Instant::now();
-    let pause = TIMEOUT;
-    assert_eq!(claim.fail_for("no luck", pause).await.expect("failed"), Fate::Again);
-    assert!(worker.try_claim().await.expect("asked").is_none(), "not before the pause is over");
+    assert_eq!(claim.fail_for("no luck", ITEM_DELAY).await.expect("failed"), Fate::Again);
     assert_eq!(queue.peek(1).await.expect("read")[0].reason.as_deref(), Some("no luck"));
-    let claim = worker.claim().await.expect("claimed");
-    assert!(failed.elapsed() >= pause, "{:?}", failed.elapsed());
+    // Neither call may return the item before the pause is over.
+    let claim = match worker.try_claim().await.expect("asked") {
+        Some(claim) => claim,
+        None => worker.claim().await.expect("claimed"),
+    };
+    assert!(failed.elapsed() >= ITEM_DELAY, "{:?}", failed.elapsed());
     assert_eq!(claim.attempt(), 2);
     assert_eq!(claim.fail("still none").await.expect("failed"), Fate::Dead);
     let dead = queue.dead(10).await.expect("read");
@@ -748,7 +741,7 @@ async fn roll_out(client: &Client, document: &Document<Limits>) {
     let instances: Vec<_> = (0..10).map(|number| format!("instance-{number}")).collect();
     let followers: Vec<_> = instances.iter().map(|name| document.follow(name.clone())).collect();
     for (name, follower) in instances.iter().zip(&followers) {
-        soon("a value", follower.synced()).await.expect("allowed");
+        finished("a value", follower.synced()).await.expect("allowed");
         let version = follower.value().expect("synced");
         assert_eq!(version.number, head.version_for(name), "{name}");
     }
@@ -771,7 +764,7 @@ async fn roll_out(client: &Client, document: &Document<Limits>) {
 
 async fn keeps_the_last_good_value(cluster: &mut Cluster, client: &Client, document: &Document<Limits>) {
     let here = document.follow("here");
-    soon("a value", here.synced()).await.expect("allowed");
+    finished("a value", here.synced()).await.expect("allowed");
     let before = here.value().expect("synced");
     // Another process writes without validation.
     let careless: Document<Limits> = Document::new(client, "/c/limits");
@@ -782,8 +775,9 @@ async fn keeps_the_last_good_value(cluster: &mut Cluster, client: &Client, docum
     assert_eq!(here.value().expect("kept"), before, "without a cluster, too");
     cluster.members.iter_mut().for_each(oarlock_test_cluster::MemberProcess::start);
     let changing = here.changed_from(before.number);
-    let mended = soon("the cluster", document.put(Limits { rate: 7 }, "alice", "mended")).await.expect("put");
-    let now = soon("the change", changing).await;
+    let mended =
+        finished("the cluster", document.put(Limits { rate: 7 }, "alice", "mended")).await.expect("put");
+    let now = finished("the change", changing).await;
     assert_eq!((now.number, now.value.rate), (mended.number, 7));
 }
 
@@ -828,12 +822,9 @@ fn beat(client: &Client, name: &'static str, busy: Arc<Busy>) -> singleton::Runn
 }
 
 async fn beats(client: &Client, name: &str) {
-    soon(name, async {
-        while client.get("/s/beat").await.expect("read").is_none_or(|record| record.text() != name) {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
+    let has_beaten =
+        async || client.get("/s/beat").await.expect("read").is_some_and(|record| record.text() == name);
+    eventually(name, has_beaten).await;
 }
 
 fn token(running: &singleton::Running) -> Option<oarlock_client::Token> {
@@ -855,7 +846,8 @@ async fn a_singleton_runs_in_one_process_at_a_time() {
     });
     beats(&client, "mortal").await;
     let one = beat(&client, "one", busy.clone());
-    tokio::time::sleep(SHORT).await;
+    let candidates = async || client.election("/s/task").candidates().await.expect("read").len();
+    wait_for_value(candidates, |count| *count == 1).await;
     assert_eq!(one.standing(), Standing::Standby);
     mortal.die();
     beats(&client, "one").await;
@@ -883,7 +875,7 @@ async fn a_singleton_runs_in_one_process_at_a_time() {
             if attempt == 1 { Err(format!("not yet under {}", current.revision)) } else { Ok(()) }
         }
     });
-    soon("success", flaky.done()).await;
+    finished("success", flaky.done()).await;
     assert_eq!(tries.load(SeqCst), 3);
 
     // A task that must end is notified, and gets some time.
@@ -901,7 +893,7 @@ async fn a_singleton_runs_in_one_process_at_a_time() {
     });
     eventually("it leads", async || token(&polite).is_some()).await;
     polite.stop().await;
-    assert!(soon("the end", heard).await.expect("it was told"), "it ends under its own lead");
+    assert!(finished("the end", heard).await.expect("it was told"), "it ends under its own lead");
 }
 
 /// Starts a scheduled job that runs every second and counts its runs.
@@ -933,27 +925,13 @@ async fn a_scheduled_task_runs_once_in_each_slot() {
     });
     let task = CronTask::new(&client, "/cron/tick", Schedule::new("* * * * * *").expect("every second"));
     let history = async |least: usize| {
-        soon("the runs", async {
-            loop {
-                let runs = task.history().await.expect("read");
-                if runs.len() >= least {
-                    return runs;
-                }
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        })
-        .await
+        wait_for_value(async || task.history().await.expect("read"), |runs| runs.len() >= least).await
     };
     let hung = history(3).await.remove(2);
     assert_eq!((hung.state.clone(), hung.by.as_str(), hung.attempt), (RunState::Started, "mortal", 1));
     // The start of a run must be recorded before the job does anything.
-    soon("what it does before it hangs", async {
-        let ticks = prefix(format!("/ticks/{}", hung.slot));
-        while client.range(ticks.clone()).all().await.expect("read").records.is_empty() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
+    let ticks = prefix(format!("/ticks/{}", hung.slot));
+    eventually("the run counts", async || client.range(ticks.clone()).count().await.expect("read") > 0).await;
     let running = tick(&client, "other", None);
     mortal.die();
     depose(&mut cluster).await;

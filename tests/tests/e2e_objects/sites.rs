@@ -8,7 +8,9 @@ use oarlock_client::{Client, Error, LossCause, Session, compare, op, prefix};
 use oarlock_proto::etcd::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, lease_client::LeaseClient,
 };
-use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, Oarlock, PATIENCE, eventually, wait_for_sites};
+use oarlock_test_cluster::{
+    Cluster, DEFAULT_ELECTIONS, Oarlock, PATIENCE, eventually, finished, wait_for_sites,
+};
 use std::time::Duration;
 
 /// Position of the member of the first site, and of that of the second.
@@ -62,10 +64,6 @@ async fn open(client: &Client) -> Session {
     client.session().timeout(Duration::from_secs(20)).open().await.expect("there is a leader")
 }
 
-async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("not in time: {what}"))
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_site_needs_no_second_question() {
     let mut cluster = Cluster::start(1, &[]).await;
@@ -114,11 +112,11 @@ async fn clients_learn_whether_they_saw_what_a_failover_has_lost() {
     assert!(matches!(&late, Err(error @ Error::Unknown { .. }) if !error.is_rewound()), "{late:?}");
     let registered = client.registry().register("web", "1", Instance::new("10.0.0.1", 80)).start().await;
     let _registration = registered.expect("the first site serves");
-    in_time("the informer has the write", informer.reached(lost)).await;
+    finished("the informer has the write", informer.reached(lost)).await;
     sites.fail_over(Duration::ZERO).await;
 
     for session in [&rewound, &unchanged] {
-        let cause = in_time("the session is lost", session.lost()).await.expect("nobody has closed it");
+        let cause = finished("the session is lost", session.lost()).await.expect("nobody has closed it");
         assert!(cause.starts_with("rewound"), "{cause}");
         assert!(session.put("/x", "").await.is_err_and(|error| error.is_rewound()));
     }
@@ -127,17 +125,12 @@ async fn clients_learn_whether_they_saw_what_a_failover_has_lost() {
     assert!(client.wait_until_covered(lost).await.is_err_and(|error| error.is_rewound()));
     assert!(client.cover_before_acting(lost).await.is_err_and(|error| error.is_rewound()));
     sites.at_b.wait_until_covered(covered).await.expect("it was kept");
-    in_time("the informer follows", informer.reached(after)).await;
+    finished("the informer follows", informer.reached(after)).await;
     let keys: Vec<_> = informer.iter().map(|item| item.key.clone()).collect();
     assert_eq!(keys, ["/data/kept", "/data/new"]);
     let is_registered =
         async || sites.at_b.get("/oarlock/services/web/1").await.expect("it serves").is_some();
-    in_time("the instance registers again", async {
-        while !is_registered().await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    })
-    .await;
+    eventually("the instance registers again", is_registered).await;
     eventually("the resolver has the instance", async || resolver.pick().is_some()).await;
 
     // The first site comes back alone, and has not heard of the failover.
@@ -168,6 +161,7 @@ async fn holders_get_no_promise_during_the_pause_and_new_tokens_after_it() {
         leases.lease_grant(LeaseGrantRequest { ttl: 60, id: 0 }).await.expect("granted").into_inner().id;
     let (old, interrupted) = (lock.guard(), lock.lost());
     sites.stop_second_site().await;
+    let cut_off = tokio::time::Instant::now();
     sites.fail_over(Duration::from_secs(5)).await;
 
     let promised = session.valid_until();
@@ -185,10 +179,11 @@ async fn holders_get_no_promise_during_the_pause_and_new_tokens_after_it() {
             break;
         }
         assert_eq!(until, promised, "a promise during the pause");
+        assert!(promised <= cut_off + session.timeout(), "a promise at the start of the pause");
     }
-    assert!(promised < tokio::time::Instant::now() + session.timeout() - Duration::from_secs(4));
+    assert!(cut_off.elapsed() >= Duration::from_secs(4), "the pause has ended early");
 
-    assert_eq!(in_time("work with the old token stops", interrupted).await.cause, LossCause::Unconfirmed);
+    assert_eq!(finished("work with the old token stops", interrupted).await.cause, LossCause::Unconfirmed);
     let tokens = || [lock.token(), lead.token(), owned.token("0")];
     let is_new = |token: &oarlock_client::Result<oarlock_client::Token>| {
         token.as_ref().is_ok_and(|token| timeline_of(token.revision) == 1)
@@ -210,11 +205,9 @@ async fn a_client_moves_to_the_site_that_it_names() {
     let sites = SitesWithClients::start().await;
     let (a, b) = (sites.cluster.members[A].client_url(), sites.cluster.members[B].client_url());
     let client = Client::builder().site("b").hedge_requests(false).connect([a]).await.expect("it serves");
-    in_time("it uses site b", async {
-        while client.endpoint() != b {
-            client.get("/").await.expect("it serves");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+    eventually("it uses site b", async || {
+        client.get("/").await.expect("it serves");
+        client.endpoint() == b
     })
     .await;
     let metrics = sites.cluster.members[B].http_get("/metrics").await.expect("it listens");

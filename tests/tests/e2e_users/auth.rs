@@ -10,7 +10,7 @@ use oarlock_proto::etcd::etcdserverpb::request_op::Request as Op;
 use oarlock_proto::etcd::etcdserverpb::watch_client::WatchClient;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use oarlock_proto::v1;
-use oarlock_test_cluster::{Cluster, call, wait_for_value};
+use oarlock_test_cluster::{Cluster, call};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
@@ -322,7 +322,7 @@ async fn web_tokens_are_signed_with_the_operators_key() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_passwords_are_logged_without_telling_them() {
-    let (cluster, _root, _alice) = guarded(&["--bcrypt-cost=4"], 1).await;
+    let (mut cluster, _root, _alice) = guarded(&["--bcrypt-cost=4"], 1).await;
     let member = &cluster.members[0];
     let anybody = Door::to(&cluster, 0, None).await;
     assert!(anybody.log_in("alice", "hunter2").await.is_err());
@@ -330,8 +330,8 @@ async fn wrong_passwords_are_logged_without_telling_them() {
     let json = r#"{"name": "hunter2", "password": "hunter2"}"#;
     let answer = member.http_post("/v3/auth/authenticate", json).await.expect("an answer");
     assert!(answer.contains("authentication failed"), "{answer}");
-    let has_both = |log: &String| log.matches("login refused").count() >= 2;
-    let log = wait_for_value(async || member.log_since_start(), has_both).await;
+    assert!(cluster.members[0].stop().await);
+    let log = cluster.members[0].log();
     let refused: Vec<&str> = log.lines().filter(|line| line.contains("login refused")).collect();
     assert_eq!(refused.len(), 2, "{log}");
     assert!(

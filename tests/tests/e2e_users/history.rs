@@ -4,7 +4,9 @@ use super::scene::signed;
 use oarlock_client::{Client, Credentials, key};
 use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient, lease_client::LeaseClient};
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, complete_lines, eventually, wait_for_line};
+use oarlock_test_cluster::{
+    Cluster, MemberProcess, NEVER, Oarlock, complete_lines, eventually, wait_for_line,
+};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -88,7 +90,7 @@ async fn every_change_of_a_key_names_its_user() {
     };
     let app = client("app").await.expect("it is known");
     for name in ["own", "roots", "late"] {
-        let timeout = Duration::from_secs(if name == "late" { 1 } else { 60 });
+        let timeout = if name == "late" { Duration::from_secs(3) } else { NEVER };
         let session = app.session().timeout(timeout).open().await.expect("any user may");
         session.put_ephemeral(format!("/app/{name}"), "here").await.expect("its own");
         match name {

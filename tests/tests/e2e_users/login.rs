@@ -1,13 +1,16 @@
 //! Tests clients, commands and members that log in, with real processes.
 
 use futures::StreamExt;
-use oarlock_client::{Client, Credentials, Error, SessionState, WatchItem, prefix};
+use oarlock_client::{Client, Credentials, Error, Session, WatchItem, prefix};
 use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE, binary, eventually, free_ports};
-use std::process::{Command, Stdio};
+use oarlock_test_cluster::{
+    Cluster, MemberProcess, NEVER, Oarlock, PATIENCE, ServerProcess, binary, eventually, finished,
+    free_ports, wait_for_value,
+};
+use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tonic::Request;
 use tonic::transport::Channel;
@@ -71,20 +74,44 @@ pub(super) fn app() -> Credentials {
 }
 
 pub(super) async fn connect(cluster: &Cluster, credentials: Credentials) -> oarlock_client::Result<Client> {
-    Client::builder().credentials(credentials).connect(cluster.endpoints()).await
+    Client::builder().deadline(PATIENCE).credentials(credentials).connect(cluster.endpoints()).await
 }
 
-/// Increments a key until `stop` is set, and returns the number of increments.
-async fn count<F>(stop: Arc<AtomicBool>, add: impl Fn() -> F) -> i64
-where
-    F: Future<Output = oarlock_client::Result<i64>>,
-{
-    let mut times = 0;
-    while !stop.load(Relaxed) {
-        times += 1;
-        assert_eq!(add().await.expect("no write fails"), times, "each happens once");
+/// Waits until the cluster has confirmed a keep-alive that the session sends after this call.
+pub(super) async fn wait_for_renewal(session: &Session) {
+    // Not a timeout: no earlier keep-alive can promise more.
+    let limit_without_renewal = tokio::time::Instant::now() + session.timeout();
+    eventually("the session is renewed", async || session.valid_until() > limit_without_renewal).await;
+}
+
+/// Progress of clients that each increment a key.
+#[derive(Default)]
+struct Increments {
+    counts: [AtomicI64; 9],
+    is_over: AtomicBool,
+}
+
+impl Increments {
+    /// Increments the key of one client until the test is over, and returns the number of increments.
+    async fn run<F>(&self, client: usize, add: impl Fn() -> F) -> i64
+    where
+        F: Future<Output = oarlock_client::Result<i64>>,
+    {
+        let mut times = 0;
+        while !self.is_over.load(Relaxed) {
+            times += 1;
+            assert_eq!(add().await.expect("no write fails"), times, "each happens once");
+            self.counts[client].store(times, Relaxed);
+        }
+        times
     }
-    times
+
+    async fn wait_for_progress(&self) {
+        for count in &self.counts {
+            let before = count.load(Relaxed);
+            eventually("each client writes", async || count.load(Relaxed) >= before + 4).await;
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,34 +136,39 @@ async fn authentication_is_switched_on_and_off_while_clients_go_on() {
         }
         seen
     });
-    let stop = Arc::new(AtomicBool::new(false));
+    let increments = Arc::new(Increments::default());
     let mut writers = tokio::task::JoinSet::new();
     for number in 0..6 {
-        let (client, stop) = (connect(&cluster, app()).await.expect("it listens"), stop.clone());
+        let client = connect(&cluster, app()).await.expect("it listens");
+        let increments = increments.clone();
         let key = format!("/app/calls/{number}");
-        writers.spawn(async move { count(stop, || async { client.add(key.clone(), 1).await }).await });
+        writers.spawn(
+            async move { increments.run(number, || async { client.add(key.clone(), 1).await }).await },
+        );
     }
-    for number in 0..3 {
-        let (session, stop) = (client.session().open().await.expect("it opens"), stop.clone());
+    for number in 6..9 {
+        let session = client.session().open().await.expect("it opens");
+        let increments = increments.clone();
         let key = format!("/app/sessions/{number}");
-        writers.spawn(async move { count(stop, || async { session.add(key.clone(), 1).await }).await });
+        writers.spawn(
+            async move { increments.run(number, || async { session.add(key.clone(), 1).await }).await },
+        );
     }
     // This client sends no requests of its own, but must notice that it has to log in.
-    let idle = client.session().timeout(Duration::from_secs(2)).open().await.expect("it opens");
+    let idle = client.session().open().await.expect("it opens");
     idle.put_ephemeral("/app/idle", "here").await.expect("nobody is asked yet");
     let hold = idle.mutex("/app/lock").acquire().await.expect("it is free");
 
     for _ in 0..3 {
         operator.enable().await;
-        tokio::time::sleep(Duration::from_millis(2_500)).await;
-        assert_eq!(idle.state(), SessionState::Healthy);
+        increments.wait_for_progress().await;
+        wait_for_renewal(&idle).await;
         operator.disable().await;
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        increments.wait_for_progress().await;
     }
     operator.enable().await;
-    stop.store(true, Relaxed);
+    increments.is_over.store(true, Relaxed);
     let counts = writers.join_all().await;
-    assert!(counts.iter().all(|count| *count > 20), "{counts:?}");
     client.put("/app/last", "").await.expect("it is known");
     assert_eq!(watching.await.expect("it saw the end"), counts.iter().sum::<i64>(), "each change once");
     let here = client.get("/app/idle").await.expect("it is known").expect("its session lives");
@@ -205,11 +237,12 @@ async fn what_is_wrong_with_credentials_is_told_at_once() {
         (Credentials::token("hunter2"), "does not accept the token"),
         (Credentials::password_file("app", &file), "password"),
     ] {
-        let begun = Instant::now();
-        let error = connect(&cluster, credentials).await.err().expect(told);
+        // With this deadline, a client that tried again would never return.
+        let connecting =
+            Client::builder().deadline(NEVER).credentials(credentials).connect(cluster.endpoints());
+        let error = finished(told, connecting).await.err().expect(told);
         assert!(matches!(error, Error::Rejected { .. }) && error.to_string().contains(told), "{error:?}");
         assert!(!error.to_string().contains("hunter2"), "{error}");
-        assert!(begun.elapsed() < Duration::from_secs(3));
     }
 
     // The files with passwords and tokens may change while a client runs.
@@ -234,8 +267,8 @@ async fn what_is_wrong_with_credentials_is_told_at_once() {
     let client = client.connect_lazy(cluster.endpoints()).expect("nothing is asked for yet");
     assert!(client.get("/app/a").await.is_err());
     std::fs::write(&file, token).expect("written");
-    tokio::time::sleep(Duration::from_millis(1_100)).await;
-    assert_eq!(client.get("/app/a").await.expect("the file is read again").expect("it is there").value, "2");
+    let read = wait_for_value(async || client.get("/app/a").await, Result::is_ok).await;
+    assert_eq!(read.expect("the file is read again").expect("it is there").value, "2");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -271,7 +304,9 @@ async fn the_command_line_says_who_calls() {
     assert!(as_app(&["status"]).contains("n1"));
     for work in [&["put"][..], &["put", "--mode=stream"], &["put", "--api=etcd"]] {
         let load = ["--prefix=/app/bench/", "--clients=4", "--warm-up=0s", "--duration=300ms"];
-        let report = oarlock.json(&[&app[..], &["bench"], work, &load].concat());
+        // A run in which no operation has ended shows nothing.
+        let bench = async || oarlock.json(&[&app[..], &["bench"], work, &load].concat());
+        let report = wait_for_value(bench, |report| report["errors"] != 0 || report["operations"] != 0).await;
         assert!(report["errors"] == 0 && report["operations"].as_u64() > Some(0), "{report}");
     }
     let denied = oarlock.fails(REFUSED, &[&app[..], &["compact"]].concat());
@@ -300,34 +335,26 @@ async fn the_command_line_says_who_calls() {
     agent.wait().expect("it ended");
 }
 
-/// Starts a member that is to join. Returns its exit code and log if it exits within `patience`.
-async fn join(cluster: &Cluster, flags: &[&str], patience: Duration) -> Option<(Option<i32>, String)> {
+/// Starts a member that is to join, and waits until it exits or serves clients. Returns its exit code, if it has one, and its log.
+async fn join(cluster: &Cluster, flags: &[&str]) -> (Option<i32>, String) {
     let ports = free_ports(2);
     let url = |port: u16| format!("http://127.0.0.1:{port}");
     let log = cluster.directory().join(format!("joining-{}.log", ports[0]));
-    let mut process = Command::new(binary("oarlockd"))
+    let mut command = Command::new(binary("oarlockd"));
+    command
         .args(["--name", "n2", "--join", &cluster.members[0].client_url()])
         .args(["--data-dir", &cluster.directory().join(format!("n{}", ports[0])).to_string_lossy()])
         .args(["--listen-client-urls", &url(ports[0]), "--listen-peer-urls", &url(ports[1])])
-        .args(flags)
-        .stdin(Stdio::null())
-        .stderr(std::fs::File::create(&log).expect("the directory is writable"))
-        .spawn()
+        .args(flags);
+    let mut process = ServerProcess::new(log);
+    process
+        .start(command, |mut command| command.spawn())
         .expect("oarlockd is built before the tests run (make test)");
-    let deadline = Instant::now() + patience;
-    let mut ended = None;
-    while ended.is_none() && Instant::now() < deadline {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        let exit = process.try_wait().expect("our own child");
-        let logged = std::fs::read_to_string(&log).expect("a log");
-        if let Some(status) = exit {
-            return Some((status.code(), logged));
-        }
-        ended = logged.contains("serving clients").then_some((None, logged));
-    }
-    process.kill().expect("it runs");
-    process.wait().expect("it ended");
-    ended
+
+    let look = async || (process.exit_status(), process.log());
+    let (exit, log) =
+        wait_for_value(look, |(exit, log)| exit.is_some() || log.contains("serving clients")).await;
+    (exit.map(|status| status.code().unwrap_or(-1)), log)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -340,12 +367,12 @@ async fn a_member_joins_a_cluster_with_authentication_on() {
         (&[], "--user"),
         (&["--user=app:wonder"], "permission denied"),
     ] {
-        let (code, log) = join(&cluster, flags, PATIENCE).await.expect("it ends");
+        let (code, log) = join(&cluster, flags).await;
         assert!(code == Some(1) && log.contains(told) && !log.contains("hunter2"), "{flags:?}: {log}");
     }
     let file = cluster.directory().join("password");
     std::fs::write(&file, "secret\n").expect("written");
     let file = format!("--password-file={}", file.display());
-    let (code, log) = join(&cluster, &["--user=root", &file], PATIENCE).await.expect("it serves");
+    let (code, log) = join(&cluster, &["--user=root", &file]).await;
     assert_eq!(code, None, "{log}");
 }

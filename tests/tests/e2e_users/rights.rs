@@ -10,7 +10,6 @@ use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
 use oarlock_proto::v1;
 use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE};
 use std::collections::BTreeSet;
-use std::time::Duration;
 use tonic::Status;
 
 const REFUSED: i32 = 5;
@@ -398,7 +397,7 @@ async fn tokens_end_all_at_once_while_clients_go_on() {
     let mut watch = client.watch(prefix("/app/")).start();
     let created = watch.next().await.expect("an item").expect("it begins");
     assert!(matches!(created, WatchItem::Created { .. }), "{created:?}");
-    let session = client.session().timeout(Duration::from_secs(2)).open().await.expect("any user may");
+    let session = client.session().open().await.expect("any user may");
     session.put_ephemeral("/app/here", "x").await.expect("its own");
 
     let stolen = operator.log_in("app").await;
@@ -420,7 +419,7 @@ async fn tokens_end_all_at_once_while_clients_go_on() {
     }
     let over = seen.message().await.expect_err("what it began has ended, too");
     assert_eq!(over.code(), tonic::Code::Unavailable, "etcd's clients begin again then: {over:?}");
-    tokio::time::sleep(Duration::from_millis(2_500)).await;
+    super::login::wait_for_renewal(&session).await;
     let here = client.get("/app/here").await.expect("it is known").expect("its session lives");
     assert_eq!(here.owner, session.id());
     let mut changes = 0;

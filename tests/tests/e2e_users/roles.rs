@@ -3,7 +3,7 @@
 use oarlock_client::{Client, Credentials};
 use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
-use oarlock_test_cluster::{Cluster, Oarlock};
+use oarlock_test_cluster::{Cluster, NEVER, Oarlock, PATIENCE};
 use serde_json::json;
 use std::time::Duration;
 use tonic::Request;
@@ -146,7 +146,6 @@ async fn operators_need_no_password_of_root() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_removed_user_had_ends_in_its_own_time() {
-    const TIMEOUT: Duration = Duration::from_secs(3);
     let cluster = member().await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     enable(&oarlock);
@@ -155,7 +154,7 @@ async fn what_a_removed_user_had_ends_in_its_own_time() {
     add(&oarlock, "ann", "all");
     let client = Client::builder().credentials(Credentials::password("ann", "ann"));
     let client = client.connect(cluster.endpoints()).await.expect("it listens");
-    let session = client.session().timeout(TIMEOUT).open().await.expect("any user may");
+    let session = client.session().timeout(NEVER).open().await.expect("any user may");
     let _hold = session.mutex("report").acquire().await.expect("nobody else has it");
     session.put_ephemeral("/here", "x").await.expect("its own");
 
@@ -166,10 +165,15 @@ async fn what_a_removed_user_had_ends_in_its_own_time() {
     assert_eq!(found, json!([["report"], ["/here"]]));
     oarlock.text(&[ROOT, "get", "/here"]);
 
+    // The removal ends no session. Each lasts until its timeout, because its keep-alives are refused.
+    let brief = client.session().timeout(Duration::from_secs(3)).open().await.expect("any user may");
+    let _brief_hold = brief.mutex("brief").acquire().await.expect("nobody else has it");
+    brief.put_ephemeral("/brief", "x").await.expect("its own");
     oarlock.text(&[ROOT, "auth", "remove", "ann"]);
+    oarlock.text(&[ROOT, "lock", "brief", "--wait", &format!("{}s", PATIENCE.as_secs()), "--", "true"]);
+    oarlock.fails(NOT_FOUND, &[ROOT, "get", "/brief"]);
     oarlock.text(&[ROOT, "get", "/here"]);
-    oarlock.text(&[ROOT, "lock", "report", "--wait", "20s", "--", "true"]);
-    oarlock.fails(NOT_FOUND, &[ROOT, "get", "/here"]);
+
     for missing in [&["auth", "remove", "ann", "--dry-run"][..], &["auth", "grant-role", "root", "nope"]] {
         oarlock.fails(NOT_FOUND, &[&[ROOT], missing].concat());
     }

@@ -2,7 +2,7 @@
 
 use oarlock_client::registry::Instance;
 use oarlock_client::{Client, Credentials};
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock};
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, free_ports};
 use std::path::Path;
 
 const CONDITION: i32 = 4;
@@ -11,9 +11,9 @@ const ROOT: &str = "--user=root:root";
 const RUNBOOK: &str = "[[step]]\nsite = 'switchover b'\n\
     [[step]]\nrun = 'true'\nneeds_keys = ['/atomic/']\n\
     [[step]]\nnames = { orders = 'b' }\n";
-/// An agent's file whose database does not answer.
-const AGENT: &str = "[[resource]]\nname = 'orders'\nurl = 'postgres://nobody@127.0.0.1:1/orders'\n\
-    [[outbox]]\nresource = 'orders'\nto = 'http://127.0.0.1:1/'\nelection = 'orders/outbox'\n[journal]\n";
+/// An agent's file whose database does not answer. `$PORT` is a port on which nothing listens.
+const AGENT: &str = "[[resource]]\nname = 'orders'\nurl = 'postgres://nobody@127.0.0.1:$PORT/orders'\n\
+    [[outbox]]\nresource = 'orders'\nto = 'http://127.0.0.1:$PORT/'\nelection = 'orders/outbox'\n[journal]\n";
 /// Permissions that the runbook needs, as `auth grant` takes it and as the dry run advises it.
 const GRANTS: [&str; 5] = [
     "/oarlock/runs/move",
@@ -79,7 +79,8 @@ async fn a_dry_run_names_each_missing_permission() {
     as_root(&oarlock, "auth grant-role olga operator");
 
     std::fs::write(&runbook, format!("{RUNBOOK}[[step]]\njournal = 'reconcile'\n")).expect("it is ours");
-    std::fs::write(cluster.directory().join("agent.toml"), AGENT).expect("it is ours");
+    let agent = AGENT.replace("$PORT", &free_ports(1)[0].to_string());
+    std::fs::write(cluster.directory().join("agent.toml"), agent).expect("it is ours");
     let refusal = run(&oarlock, &runbook, &["--dry-run"]).err;
     for cause in
         ["read /journal/marks/ --prefix", "readwrite orders/outbox --kind election", "the database orders"]

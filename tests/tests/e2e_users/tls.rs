@@ -4,9 +4,11 @@ use oarlock_client::{Client, Error, Tls};
 use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
 use oarlock_proto::v1::{self, cluster_client::ClusterClient};
-use oarlock_test_cluster::{Certificates, Cluster, MemberProcess, Oarlock, TestProxy, eventually};
+use oarlock_test_cluster::{
+    Certificates, Cluster, MemberProcess, Oarlock, TestProxy, eventually, wait_for_value,
+};
 use oarlock_tests::Load;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 
@@ -104,6 +106,13 @@ async fn nobody_on_the_way_reads_what_is_written() {
     assert_eq!(is_overheard(&Certificates::make(&[]).of_all()).await, [false, false]);
 }
 
+/// Waits until the connection of a client has ended, and a new one is refused for its revoked certificate.
+async fn wait_for_revocation(client: &Client, key: &'static str) {
+    let put = async || client.with_deadline(Duration::from_secs(1)).put(key, "w").await.err();
+    wait_for_value(put, |error| error.as_ref().is_some_and(|error| error.to_string().contains("revoked")))
+        .await;
+}
+
 /// Creates the users `root` and `app`, who may write below `/app/`, and enables authentication.
 async fn add_users(certificates: &Certificates, cluster: &Cluster) {
     certificates.add(&["--user", "root"]);
@@ -152,13 +161,8 @@ async fn a_certificate_says_who_calls_until_it_is_revoked() {
 
     let session = app.session().open().await.expect("it is a user");
     session.acquire("/app/lead", "me").await.expect("it may").expect("it is free");
-    let begun = Instant::now();
     certificates.revoke("app");
-    // The connection must end, and new ones must be refused.
-    while app.with_deadline(Duration::from_secs(1)).put("/app/k", "w").await.is_ok() {
-        assert!(begun.elapsed() < Duration::from_secs(10), "a revoked certificate still counts");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    wait_for_revocation(&app, "/app/k").await;
     root.put("/k", "w").await.expect("others notice nothing");
 }
 
@@ -268,11 +272,7 @@ async fn everything_is_replaced_while_clients_write() {
     other.put("/other", "v").await.expect("nobody has revoked it");
     next.revoke("other");
     certificates.put("revoked.crl", &next.text("revoked.crl"));
-    let begun = Instant::now();
-    while other.with_deadline(Duration::from_secs(1)).put("/other", "w").await.is_ok() {
-        assert!(begun.elapsed() < Duration::from_secs(10), "a revoked certificate still counts");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    wait_for_revocation(&other, "/other").await;
     load.wait_for_progress().await;
     // A call that meets the announced end of its connection is not executed. Go's gRPC sends it again, tonic does not.
     let mut failures = load.failures();

@@ -131,7 +131,7 @@ async fn the_settings_reach_clients() {
 async fn the_secure_port_uses_the_certificates_for_clients() {
     let (address, files) = (free_address(), Certificates::make(&["app"]));
     // The client port stays without TLS, and advertises a host that the certificate lacks.
-    let cluster = Cluster::start(
+    let mut cluster = Cluster::start(
         1,
         &[
             &format!("--zookeeper-secure-listen={address}"),
@@ -148,7 +148,9 @@ async fn the_secure_port_uses_the_certificates_for_clients() {
     assert!(!ask(&address, "ruok and more than a TLS header").await.contains("imok"));
     let identities = over_tls(&address, &files, Some("app"), &who_am_i()).await;
     assert!(identities.contains("x509") && identities.contains("CN=app"), "{identities:?}");
-    let log = cluster.members[0].wait_for_log("serving clients").await;
+
+    assert!(cluster.members[0].stop().await);
+    let log = cluster.members[0].log();
     assert!(!log.contains("served in clear text") && !log.contains("is not for a host"), "{log}");
 }
 

@@ -1,8 +1,8 @@
 //! Tests what happens to an offline store when its folder is damaged, full, shared or restored from a backup.
 
-use super::{SALES, all_covered, entries, in_time, lazy_client, open};
+use super::{SALES, all_covered, entries, lazy_client, open};
 use oarlock_client::offline::{Offline, OfflineError};
-use oarlock_test_cluster::{Cluster, eventually};
+use oarlock_test_cluster::{Cluster, eventually, finished};
 use std::fs;
 use std::path::Path;
 
@@ -35,7 +35,7 @@ async fn a_damaged_file_refuses_writes_and_keeps_the_other_entries() {
     let offline = open(&cluster, &folder).await;
     let refused = offline.enqueue(SALES, "refused").await;
     assert!(matches!(&refused, Err(OfflineError::Damaged(why)) if why.contains("write 2 is")), "{refused:?}");
-    in_time("the entry before the damage is sent", offline.wait_until_covered(1)).await;
+    finished("the entry before the damage is sent", offline.wait_until_covered(1)).await;
     assert_eq!(entries(&cluster, SALES).await, ["first"], "nothing overtakes the unreadable entry");
     assert_eq!(offline.repair().await.expect("the disk works").skipped, [2]);
     offline.enqueue(SALES, "fourth").await.expect("accepted");
@@ -51,7 +51,7 @@ async fn a_torn_write_and_a_damaged_cache_stop_nothing() {
     let (folder, file) = (cluster.directory().join("till"), cluster.directory().join("till/outbox"));
     lazy_client(&cluster).put("/menu/tea", "2").await.expect("it serves");
     let offline = open(&cluster, &folder).await;
-    in_time("the menu is fetched", offline.fetched()).await;
+    finished("the menu is fetched", offline.fetched()).await;
     close(offline, &folder);
     cluster.members[0].kill();
     sell(&cluster, &folder, &["first"]).await;
@@ -74,7 +74,7 @@ async fn a_torn_write_and_a_damaged_cache_stop_nothing() {
     let offline = open(&cluster, &folder).await;
     all_covered(&offline).await;
     assert_eq!(entries(&cluster, SALES).await, ["first", "second"]);
-    in_time("the menu is fetched again", offline.fetched()).await;
+    finished("the menu is fetched again", offline.fetched()).await;
     assert_eq!(offline.get("/menu/tea").value, Some("2".into()));
 }
 
@@ -98,7 +98,7 @@ async fn a_folder_from_a_backup_loses_none_of_its_new_writes() {
     offline.cas("/absent", Some("x".into()), "y").await.expect("accepted");
     all_covered(&offline).await;
     assert_eq!(entries(&cluster, SALES).await, ["original", "same number", "next"]);
-    assert_eq!(in_time("conflicts have the new id", offline.next_conflict()).await.number, 3);
+    assert_eq!(finished("conflicts have the new id", offline.next_conflict()).await.number, 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

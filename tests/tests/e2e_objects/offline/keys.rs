@@ -1,9 +1,9 @@
 //! Tests prefetched keys, offline writes of keys, and conflicts.
 
-use super::{SALES, all_covered, entries, in_time, lazy_client, open};
+use super::{SALES, all_covered, entries, lazy_client, open};
 use bytes::Bytes;
 use oarlock_client::offline::{LocalValue, Offline, OfflineError, VALUE_BYTES_MAX};
-use oarlock_test_cluster::{Cluster, PATIENCE, eventually};
+use oarlock_test_cluster::{Cluster, PATIENCE, eventually, finished};
 use std::time::Instant;
 
 fn menu(offline: &Offline) -> Vec<String> {
@@ -22,7 +22,7 @@ async fn a_program_starts_without_any_member_and_reads_keys_with_their_age() {
         client.put(key, value).await.expect("it serves");
     }
     let offline = open(&cluster, &folder).await;
-    in_time("the menu is fetched", offline.fetched()).await;
+    finished("the menu is fetched", offline.fetched()).await;
     offline.put("/menu/soup", "5").await.expect("accepted");
     all_covered(&offline).await;
     cluster.members[0].kill();
@@ -70,7 +70,7 @@ async fn a_conflict_reaches_the_program_with_both_values() {
     cluster.members[0].start();
 
     let offline = open(&cluster, &folder).await;
-    let conflict = in_time("a conflict is reported", offline.next_conflict()).await;
+    let conflict = finished("a conflict is reported", offline.next_conflict()).await;
     assert_eq!((conflict.number, &conflict.key[..]), (refused, &b"/menu/tea"[..]));
     assert_eq!((conflict.ours, conflict.theirs), ("ours".into(), Some("theirs".into())));
     all_covered(&offline).await;
@@ -100,7 +100,7 @@ async fn a_write_that_the_cluster_rejects_is_named_and_not_overtaken() {
         offline.enqueue(SALES, body).await.expect("accepted");
     }
     cluster.members[0].start();
-    in_time("the first entry gets through", offline.wait_until_sent(1)).await;
+    finished("the first entry gets through", offline.wait_until_sent(1)).await;
     let is_named = async || offline.status().send_failure.is_some_and(|error| !error.is_passing());
     eventually("the rejection is named", is_named).await;
     assert_eq!(entries(&cluster, SALES).await, ["before"]);

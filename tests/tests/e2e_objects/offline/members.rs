@@ -3,7 +3,7 @@
 use super::{SALES, all_covered};
 use oarlock_client::Client;
 use oarlock_client::recipes::Queue;
-use oarlock_test_cluster::{DEFAULT_ELECTIONS, TwoSites, eventually};
+use oarlock_test_cluster::{DEFAULT_ELECTIONS, TwoSites, eventually, free_ports};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_till_that_restarts_in_the_outage_finds_the_second_site() {
@@ -19,9 +19,10 @@ async fn a_till_that_restarts_in_the_outage_finds_the_second_site() {
     sites.kill("a");
 
     // A till that was pointed at another cluster must not find the old one.
-    let elsewhere = lazy(&["http://127.0.0.1:1".to_owned()]);
+    let other_cluster = [format!("http://127.0.0.1:{}", free_ports(1)[0])];
+    let elsewhere = lazy(&other_cluster);
     let moved = elsewhere.offline(&folder).open().await.expect("the folder is free");
-    assert_eq!(elsewhere.endpoints(), ["http://127.0.0.1:1"]);
+    assert_eq!(elsewhere.endpoints(), other_cluster);
     drop(moved);
 
     let client = lazy(&at_a);

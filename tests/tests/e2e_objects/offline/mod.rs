@@ -24,10 +24,6 @@ async fn open(cluster: &Cluster, folder: &Path) -> Offline {
     lazy_client(cluster).offline(folder).prefetch(prefix("/menu/")).open().await.expect("the folder is free")
 }
 
-async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("not in time: {what}"))
-}
-
 async fn all_covered(offline: &Offline) {
     let covered = tokio::time::timeout(PATIENCE, offline.wait_until_covered(offline.status().accepted)).await;
     assert!(covered.is_ok(), "not covered in time: {:?}", offline.status());

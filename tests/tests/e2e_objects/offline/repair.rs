@@ -1,10 +1,10 @@
 //! Tests that an outbox reports exactly the writes that are lost, so that nobody misses one or enters one twice.
 
 use super::folder::{close, sell};
-use super::{SALES, all_covered, entries, in_time, lazy_client, open};
+use super::{SALES, all_covered, entries, lazy_client, open};
 use oarlock_client::offline::{Offline, OfflineError};
 use oarlock_client::prefix;
-use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, PATIENCE, TwoSites, eventually};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, PATIENCE, TwoSites, eventually, finished};
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
@@ -72,11 +72,11 @@ async fn a_failover_reports_an_unreadable_write_and_an_earlier_timeline_needs_co
     sites.kill("b");
     let offline = open(&sites.cluster, &folder).await;
     offline.enqueue(SALES, "only at a").await.expect("accepted");
-    in_time("site a takes it", offline.wait_until_sent(1)).await;
+    finished("site a takes it", offline.wait_until_sent(1)).await;
     close(offline, &folder);
     destroy(&folder, "only at a", |at| at..at + 1);
     let offline = open(&sites.cluster, &folder).await;
-    in_time("site a has it", offline.wait_until_sent(1)).await;
+    finished("site a has it", offline.wait_until_sent(1)).await;
     assert_eq!(offline.repair().await.expect("the disk works").unknown, [1]);
     sites.kill("a");
     sites.restart("b");

@@ -2,11 +2,11 @@
 //!
 //! `make offline` sets `OFFLINE_TILLS`, `OFFLINE_LOSSES`, `OFFLINE_OUTAGE_SECONDS` and `OFFLINE_MEMBERS` (of a site).
 
-use super::{SALES, all_covered, entries, in_time, lazy_client, open};
+use super::{SALES, all_covered, entries, lazy_client, open};
 use oarlock_atomic::inbox::{Inbox, OfflineEntries};
 use oarlock_client::Client;
 use oarlock_client::recipes::Queue;
-use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, PATIENCE, TwoSites, eventually};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, PATIENCE, TwoSites, eventually, finished};
 use rusqlite::Connection;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -250,7 +250,7 @@ async fn a_write_stays_on_disk_until_it_is_covered_and_is_booked_once() {
     sites.kill("b");
     for (queue, body) in [(AUDIT, "only at a"), (SALES, "booked early")] {
         let number = offline.enqueue(queue, body).await.expect("accepted");
-        in_time("site a takes writes without site b", offline.wait_until_sent(number)).await;
+        finished("site a takes writes without site b", offline.wait_until_sent(number)).await;
     }
     ledger.wait_for(2).await;
     sites.kill("a");
@@ -295,7 +295,7 @@ async fn one_name_in_two_queues_is_booked_for_each() {
     for queue in [SALES, AUDIT] {
         offline.enqueue_named(queue, "sale-1", "tea").await.expect("accepted");
         let mut inbox = Inbox::new("ledger", OfflineEntries::new(&client, queue)).expect("the name is valid");
-        let sale = in_time("the entry arrives", inbox.next()).await.expect("the cluster serves");
+        let sale = finished("the entry arrives", inbox.next()).await.expect("the cluster serves");
         let work = sale.begin(database.transaction().expect("begun")).await.expect("SQLite works");
         work.expect("it is no repeat").commit().await.expect("SQLite works");
     }

@@ -4,7 +4,7 @@ use super::connect;
 use super::visitor::{ConsoleVisitor, encoded};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, wait_for_value};
 use serde_json::{Value, json};
 
 /// Calls etcd's JSON API.
@@ -177,13 +177,7 @@ async fn the_first_line_says_healthy_or_the_worst_problem() {
     Oarlock::new(&full.endpoints()).run(&["put", "/k", "v"]);
     // The members' last survey may be from before the first election.
     let visitor = ConsoleVisitor::at(&full.members[0]);
-    let mut page = visitor.wait_for("", "n1 out of space").await;
-    for _ in 0..100 {
-        if !page.text().contains("has elected no leader") {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-        page = visitor.wait_for("", "n1 out of space").await;
-    }
+    let load = async || visitor.wait_for("", "n1 out of space").await;
+    let page = wait_for_value(load, |page| !page.text().contains("has elected no leader")).await;
     assert!(page.between("<h1", "</h1>").is_some_and(|line| line.contains("quota")), "{}", page.text());
 }

@@ -2,8 +2,8 @@
 
 use super::enable_authentication;
 use super::visitor::ConsoleVisitor;
-use oarlock_test_cluster::{Cluster, PATIENCE};
-use std::time::{Duration, Instant};
+use oarlock_test_cluster::{Cluster, eventually};
+use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_login_outlasts_tokens_and_restarts_until_log_out() {
@@ -43,12 +43,15 @@ async fn a_login_ends_unless_its_cookie_is_renewed() {
     let mut browser = ConsoleVisitor::logged_in(member, "root").await;
     let mut first = ConsoleVisitor::at(member);
     first.cookie.clone_from(&browser.cookie);
-    let deadline = Instant::now() + PATIENCE;
-    while first.get("renew").await.status != 401 {
-        assert!(Instant::now() < deadline, "the first cookie does not end");
-        tokio::time::sleep(Duration::from_millis(300)).await;
-        browser.cookie = browser.get("renew").await.cookie();
-    }
+    eventually("the first cookie ends", async || {
+        // A cookie that is very young is not renewed.
+        let renewed = browser.get("renew").await.cookie();
+        if !renewed.is_empty() {
+            browser.cookie = renewed;
+        }
+        first.get("renew").await.status == 401
+    })
+    .await;
     assert_eq!(browser.get("keys").await.status, 200);
 }
 

@@ -1,11 +1,10 @@
 //! The console behind a real nginx: with `deploy/nginx/console.conf`, and with the settings that people try first.
 
 use super::{connect, enable_authentication};
-use oarlock_test_cluster::{Certificates, Cluster, PATIENCE, free_ports};
+use oarlock_test_cluster::{Certificates, Cluster, PATIENCE, eventually, free_ports};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 const NGINX: &str = "/usr/sbin/nginx";
@@ -38,12 +37,11 @@ impl ConsoleProxy {
         let flags = vec!["--resolve".to_owned(), address, "--cacert".to_owned(), certificates.path("ca.crt")];
         let mut proxy =
             Self { process: process.expect("nginx starts"), folder, origin: origin.to_owned(), flags };
-        let deadline = Instant::now() + PATIENCE;
-        while std::net::TcpStream::connect(("127.0.0.1", port)).is_err() {
-            let has_ended = proxy.process.try_wait().expect("it is a child").is_some();
-            assert!(!has_ended && Instant::now() < deadline, "nginx does not listen");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        eventually("nginx listens", async || {
+            assert_eq!(proxy.process.try_wait().expect("it is a child"), None, "nginx has ended");
+            std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
+        })
+        .await;
         proxy
     }
 
@@ -51,7 +49,7 @@ impl ConsoleProxy {
     fn curl(&self, path: &str) -> Command {
         let cookies = self.folder.path().join("cookies");
         let mut curl = Command::new("curl");
-        curl.args(["-sSiLN", "-m", "60", "--noproxy", "*"]).args(&self.flags);
+        curl.args(["-sSiLN", "-m", &PATIENCE.as_secs().to_string(), "--noproxy", "*"]).args(&self.flags);
         curl.arg("-b").arg(&cookies).arg("-c").arg(&cookies).arg(format!("{}{path}", self.origin));
         curl
     }

@@ -3,9 +3,8 @@
 use super::connection::JsonConnection;
 use super::{base64, code_and_certainty, open_session};
 use crate::scene::{application_path, methods};
-use oarlock_test_cluster::{Cluster, PATIENCE};
+use oarlock_test_cluster::{Cluster, wait_for_value};
 use serde_json::json;
-use std::time::Instant;
 
 /// Default of `--max-request-bytes`.
 const REQUEST_BYTES: usize = 1536 * 1024;
@@ -97,13 +96,7 @@ async fn native_errors_have_details_and_those_of_etcd_have_none() {
 async fn the_rate_limit_applies() {
     let cluster = Cluster::start(1, &["--request-rate-limit=1"]).await;
     let mut connection = JsonConnection::to(&cluster.members[0]).await;
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let (status, error) = connection.post("/v1/api/Kv/Range", r#"{"range":{"key":"aw=="}}"#).await;
-        if status != 200 {
-            assert_eq!((status, code_and_certainty(&error)), (429, ("BUSY", "NOT_PROPOSED")));
-            return;
-        }
-        assert!(Instant::now() < deadline, "no request was refused");
-    }
+    let read = async || connection.post("/v1/api/Kv/Range", r#"{"range":{"key":"aw=="}}"#).await;
+    let (status, error) = wait_for_value(read, |(status, _)| *status != 200).await;
+    assert_eq!((status, code_and_certainty(&error)), (429, ("BUSY", "NOT_PROPOSED")));
 }

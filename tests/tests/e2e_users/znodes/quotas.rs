@@ -1,24 +1,15 @@
 //! Tests quotas for subtrees of znodes, from the command line to ZooKeeper's clients.
 
 use super::{EPHEMERAL, OPEN, connect, start};
-use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, wait_for_line};
+use oarlock_test_cluster::{Cluster, Oarlock, eventually, wait_for_line, wait_for_value};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
 use zookeeper_client::{Error, MultiWriteError};
 
 const USAGE: i32 = 2;
 
 /// Returns the only quota, once it has counted the existing znodes.
 async fn counted(oarlock: &Oarlock) -> Value {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let quota = oarlock.json(&["quota", "ls"]);
-        if quota["state"] != "counting" {
-            return quota;
-        }
-        assert!(Instant::now() < deadline, "{quota}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    wait_for_value(async || oarlock.json(&["quota", "ls"]), |quota| quota["state"] != "counting").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -53,12 +44,8 @@ async fn a_quota_limits_a_subtree_at_every_member() {
     assert_eq!(client.check_stat("/outside").await, Ok(None));
     let table = oarlock.text(&["quota", "ls"]);
     assert!(["znodes", "/solr", "3 of 3", "full"].iter().all(|word| table.contains(word)), "{table}");
-    let deadline = Instant::now() + PATIENCE;
     let metrics = async || member.http_get("/metrics").await.expect("the member answers");
-    while !metrics().await.contains("\noarlock_quotas_full 1\n") {
-        assert!(Instant::now() < deadline, "the metrics show no full quota");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually("a quota is full", async || metrics().await.contains("\noarlock_quotas_full 1\n")).await;
 
     oarlock.text(&["session", "close", &other.session_id().to_string()]);
     client.create("/solr/b", b"", &OPEN).await.expect("the ephemeral znode is gone");
