@@ -5,13 +5,14 @@ mod held;
 mod roles;
 mod sites;
 
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE, TwoSites, eventually};
+use crate::sites::make_site_lead;
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, Polling, TwoSites, eventually, wait_for_value};
 use oarlock_tests::read;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use tokio::time::sleep;
 
 /// Exit code of a member whose data must not be used.
 const UNTRUSTED: i32 = 4;
@@ -37,23 +38,13 @@ pub fn replace_directory(member: &mut MemberProcess, copy: Option<&Path>) {
     copy.inspect(|copy| std::fs::rename(copy, &member.options.data_dir).expect("it is there"));
 }
 
-/// Writes `/k`, and waits until the running members have told each other how far they are.
-async fn acknowledge(member: &MemberProcess) {
-    at(member).text(&["put", "/k", "acknowledged"]);
-    tokio::time::sleep(Duration::from_secs(4)).await;
-}
-
 /// Writes `/k`, and waits until the files of all `witnesses` say that each of `members` has the write.
 pub async fn acknowledge_before(witnesses: &[MemberProcess], members: &[MemberProcess]) {
     at(&members[0]).text(&["--timeout", "60s", "put", "/k", "acknowledged"]);
     for member in members {
         assert_answers(member, "acknowledged").await;
-        let status = loop {
-            if let Some(status) = member.status().await {
-                break status;
-            }
-            assert_answers(member, "acknowledged").await;
-        };
+        let status =
+            wait_for_value(async || member.status().await, Option::is_some).await.expect("it answers");
         let id = status.header.expect("always there").member_id;
         let remembers = |witness: &MemberProcess| remembered_index(witness, id) >= Some(status.applied_index);
         eventually("the witnesses remember the write", async || witnesses.iter().all(remembers)).await;
@@ -69,13 +60,12 @@ fn remembered_index(witness: &MemberProcess, id: u64) -> Option<u64> {
 
 /// Checks the first answer of this very member to a linearizable read of `/k`. The command line may ask another one.
 pub async fn assert_answers(member: &MemberProcess, value: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let mut polling = Polling::start();
     let record = loop {
         match read(member, "/k").await {
             Ok(record) => break record,
-            Err(status) => assert!(Instant::now() < deadline, "{status}; {}", member.last_words()),
+            Err(status) => sleep(polling.next_pause(|| format!("{status}; {}", member.last_words()))).await,
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
     };
     assert_eq!(record.map(|record| record.value), Some(value.to_owned().into()), "at {}", member.name());
 }
@@ -110,7 +100,7 @@ async fn an_old_copy_of_a_follower_or_the_leader_stops_and_never_starts_again() 
         cluster.members[0].start();
         cluster.wait_ready().await;
         cluster.lead(usize::from(!leads)).await;
-        acknowledge(&cluster.members[0]).await;
+        acknowledge_before(&cluster.members[1..], &cluster.members[..1]).await;
         replace_directory(&mut cluster.members[0], Some(&copy));
         // A new leader does not know how far the member had come.
         assert_has_write(&cluster.members[1]).await;
@@ -128,8 +118,10 @@ async fn an_old_copy_of_a_follower_or_the_leader_stops_and_never_starts_again() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_emptied_founder_stops_when_it_meets_a_member_that_was_down() {
     let mut cluster = Cluster::start(3, &[]).await;
+    acknowledge_before(&cluster.members[2..], &cluster.members[1..2]).await;
     cluster.members[2].kill();
-    acknowledge(&cluster.members[0]).await;
+    // Only the first two members get this write.
+    at(&cluster.members[0]).retry(&["put", "/k", "missed"]).await;
     cluster.members[0].kill();
     replace_directory(&mut cluster.members[1], None);
     cluster.members[1].start();
@@ -137,7 +129,7 @@ async fn an_emptied_founder_stops_when_it_meets_a_member_that_was_down() {
     cluster.members[2].start();
     assert_stops(&mut cluster.members[1], "another data directory").await;
     cluster.members[0].start();
-    assert_has_write(&cluster.members[2]).await;
+    assert_answers(&cluster.members[2], "missed").await;
 }
 
 /// No design can save the write here: the only member that knows of it is down. Its directory must keep it.
@@ -149,14 +141,13 @@ async fn a_member_whose_history_the_others_have_abandoned_stops() {
     cluster.members[1].start();
     cluster.wait_ready().await;
     cluster.members[2].kill();
-    acknowledge(&cluster.members[0]).await;
+    acknowledge_before(&cluster.members[1..2], &cluster.members[..1]).await;
     cluster.members[0].kill();
     // Without its memory of the copy's member, this member cannot stop that one first.
     forget_progress(&cluster.members[0]);
     replace_directory(&mut cluster.members[1], Some(&copy));
     cluster.members[1..].iter_mut().for_each(MemberProcess::start);
-    eventually("the others write", async || at(&cluster.members[2]).run(&["put", "/k", "newest"]).code == 0)
-        .await;
+    at(&cluster.members[2]).retry(&["put", "/k", "newest"]).await;
     cluster.members[0].start();
     assert_stops(&mut cluster.members[0], "may have the only copy of acknowledged writes").await;
     assert_eq!(at(&cluster.members[2]).text(&["get", "/k"]).trim(), "newest");
@@ -178,16 +169,10 @@ async fn an_emptied_voter_waits_for_the_only_member_that_knows_it() {
     for (state, flags) in [("existing", &[][..]), ("new", &["--wait-for-all-members=true"])] {
         let mut cluster = Cluster::prepare(3, &[]);
         cluster.members[..2].iter_mut().for_each(MemberProcess::start);
-        eventually("two of three serve", async || {
-            at(&cluster.members[1]).run(&["put", "/k", "old"]).code == 0
-        })
-        .await;
+        at(&cluster.members[1]).retry(&["put", "/k", "old"]).await;
         cluster.members[0].kill();
         cluster.members[2].start();
-        eventually("the third has joined", async || {
-            at(&cluster.members[2]).run(&["put", "/k", "acknowledged"]).code == 0
-        })
-        .await;
+        at(&cluster.members[2]).retry(&["put", "/k", "acknowledged"]).await;
         cluster.members[1].kill();
         replace_directory(&mut cluster.members[2], None);
         cluster.members[2].options.initial_state = state.to_owned();
@@ -210,10 +195,7 @@ async fn a_leading_site_that_is_founded_again_stops_and_the_other_site_takes_ove
     replace_directory(&mut sites.members("a")[0], None);
     sites.restart("a");
     assert_stops(&mut sites.members("a")[0], "another data directory").await;
-    eventually("site b takes over", async || {
-        sites.oarlock("b").run(&["site", "failover", "b", "--yes", "--pause", "0"]).code == 0
-    })
-    .await;
+    make_site_lead(&sites.oarlock("b"), &["site", "failover", "b", "--yes", "--pause", "0"]).await;
     assert_has_write(&sites.members("b")[0]).await;
 }
 

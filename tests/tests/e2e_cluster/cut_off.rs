@@ -2,7 +2,7 @@
 
 use crate::identity::addresses::start_with_cut_off_member;
 use oarlock_proto::v1::{self, watch_client::WatchClient};
-use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, Oarlock, PATIENCE};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, Oarlock, PATIENCE, wait_for_value};
 
 const REFUSED: i32 = 5;
 const NOT_DONE: i32 = 6;
@@ -71,8 +71,7 @@ async fn a_password_gives_the_status_and_a_backup_without_a_leader() {
     let file = cluster.directory().join("backup").display().to_string();
 
     // A busy machine can miss the two seconds that `status` gives each member.
-    let has_answer = |_| oarlock.run(&["--user=root:secret", "status"]).code == 0;
-    assert!((0..10).any(has_answer), "the member never answers");
+    oarlock.retry(&["--user=root:secret", "status"]).await;
     oarlock.fails(REFUSED, &["--user=root:wrong", "snapshot", "save", &file]);
     assert_eq!(oarlock.json(&["--user=root:secret", "snapshot", "save", &file])["current"], false);
 }
@@ -96,6 +95,7 @@ async fn site_status_counts_the_members_that_answer_also_with_one_site() {
     let mut cluster = Cluster::start(3, &[]).await;
     let follower = cluster.follower().await;
     cluster.members[follower].kill();
-    let status = Oarlock::new(&cluster.endpoints()).text(&["site", "status"]);
-    assert!(status.contains("2 of 3"), "{status}");
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    // On a busy machine, a running member may answer too late, too.
+    wait_for_value(async || oarlock.text(&["site", "status"]), |status| status.contains("2 of 3")).await;
 }

@@ -1,7 +1,8 @@
 //! Tests that a flipped bit stays on its disk: it reaches no other member, no backup and no client.
 
 use crate::accidents::at;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually, wait_for_value};
+use crate::logs::final_log;
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, Oarlock, eventually, wait_for_value};
 use oarlock_tests::{put, read};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -152,7 +153,6 @@ async fn flip_and_spread(seed: u64) -> String {
             continue;
         }
         eventually("the member is whole", async || reads_all(member).await && saves_backup(member)).await;
-        assert!(position == victim || !member.log().contains("CRIT"), "{}", member.log());
     }
     write(&cluster.members[(victim + 1) % 3], 0).await;
 
@@ -162,6 +162,10 @@ async fn flip_and_spread(seed: u64) -> String {
         (true, true) => "has repaired itself",
         (true, false) => "did not need the bit",
     };
+    for (position, member) in cluster.members.iter_mut().enumerate() {
+        let log = final_log(member).await;
+        assert!(position == victim || !log.contains("CRIT"), "{log}");
+    }
     format!("{folder} of the {role}: it {outcome}")
 }
 
@@ -201,7 +205,7 @@ async fn a_damaged_leader_gives_no_backup_and_repairs_itself() {
     for member in [&cluster.members[leader], &cluster.members[new]] {
         eventually("the member is whole", async || reads_all(member).await && saves_backup(member)).await;
     }
-    assert!(!cluster.members[new].log().contains("CRIT"));
+    assert!(!final_log(&mut cluster.members[new]).await.contains("CRIT"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -243,7 +247,10 @@ async fn damage_in_the_history_of_all_members_is_found_and_stops_none() {
     for member in &cluster.members {
         write(member, 0).await;
         eventually("the current values are read", async || reads_all(member).await).await;
-        assert!(!member.log().contains("starting again"), "{}", member.log());
+    }
+    for member in &mut cluster.members {
+        let log = final_log(member).await;
+        assert!(!log.contains("starting again"), "{log}");
     }
 }
 
@@ -275,11 +282,8 @@ async fn a_leader_sends_a_snapshot_in_place_of_a_damaged_entry() {
 
     cluster.members[2].start();
     eventually("the member catches up", async || reads_all(&cluster.members[2]).await).await;
-    assert!(
-        !cluster.members[leader].log().contains("stopping at once"),
-        "{}",
-        cluster.members[leader].last_words()
-    );
+    let log = final_log(&mut cluster.members[leader]).await;
+    assert!(!log.contains("stopping at once"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

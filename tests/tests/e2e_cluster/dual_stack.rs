@@ -1,6 +1,6 @@
 //! Tests listeners at `0.0.0.0` and `[::]`. Each member runs in a network namespace that has only a loopback interface.
 
-use oarlock_test_cluster::{Cluster, MemberProcess};
+use oarlock_test_cluster::{Cluster, MemberProcess, PATIENCE};
 use std::fs::File;
 use std::process::{Command, Stdio};
 
@@ -59,7 +59,8 @@ async fn start(hosts: &[&str], setup: &str) -> Cluster {
 fn run_beside(member: &MemberProcess, script: &str) -> bool {
     let mut command = Command::new("nsenter");
     command.arg(format!("--target={}", member.pid().expect("the member runs")));
-    command.args(["--user", "--net", "--preserve-credentials", "timeout", "30", "bash", "-c", script]);
+    command.args(["--user", "--net", "--preserve-credentials"]);
+    command.args(["timeout", &PATIENCE.as_secs().to_string(), "bash", "-c", script]);
     command.output().expect("nsenter runs").status.success()
 }
 

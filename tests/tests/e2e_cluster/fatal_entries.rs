@@ -4,6 +4,7 @@
 //! by their resident size and starts them again, as a container's supervisor does.
 
 use crate::accidents::at;
+use crate::logs::final_log;
 use oarlock_proto::etcd::etcdserverpb::kv_client::KvClient;
 use oarlock_proto::etcd::etcdserverpb::lease_client::LeaseClient;
 use oarlock_proto::etcd::etcdserverpb::request_op::Request;
@@ -211,7 +212,7 @@ async fn a_member_with_less_memory_than_the_majority_returns_by_itself() {
 
     at(&cluster.members[2]).retry(&["put", "/later", "1"]).await;
     cluster.wait_equal_digests().await;
-    assert!(!cluster.members[2].log().contains("damaged"));
+    assert!(!final_log(&mut cluster.members[2]).await.contains("damaged"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,10 +2,10 @@
 
 use futures::StreamExt;
 use oarlock_proto::v1::{self, kv_client::KvClient, sessions_client::SessionsClient};
-use oarlock_test_cluster::{Cluster, PATIENCE, binary};
+use oarlock_test_cluster::{Cluster, NEVER, PATIENCE, binary, eventually};
 use oarlock_tests::{detail, put, read};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Code;
 
@@ -48,6 +48,7 @@ async fn throw(port: u16, bytes: &[u8]) {
     let mut socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("the port is open");
     let _ = socket.write_all(bytes).await; // the server may close the connection meanwhile
     let mut answer = Vec::new();
+    // Not a timeout: an answer and silence are both right.
     let _ = tokio::time::timeout(Duration::from_millis(300), socket.read_to_end(&mut answer)).await;
 }
 
@@ -88,8 +89,8 @@ async fn malformed_protobuf_is_an_error_of_the_call_alone() {
 }
 
 /// Opens a session stream with these frames, and returns the error with which the server ends it. Returns `None` if the
-/// stream is still open after a second.
-async fn stream(cluster: &Cluster, frames: Vec<v1::ClientFrame>) -> Option<String> {
+/// stream is still open after this much `silence`.
+async fn stream(cluster: &Cluster, frames: Vec<v1::ClientFrame>, silence: Duration) -> Option<String> {
     let channel = cluster.members[0].channel().await.expect("the member serves");
     let outgoing = futures::stream::iter(frames).chain(futures::stream::pending());
     let mut answers = match SessionsClient::new(channel).stream(outgoing).await {
@@ -97,7 +98,8 @@ async fn stream(cluster: &Cluster, frames: Vec<v1::ClientFrame>) -> Option<Strin
         Err(status) => return Some(status.message().to_owned()),
     };
     loop {
-        match tokio::time::timeout(Duration::from_secs(1), answers.message()).await {
+        // Not a timeout: callers that expect the end pass PATIENCE.
+        match tokio::time::timeout(silence, answers.message()).await {
             Ok(Ok(Some(v1::ServerFrame { goodbye: Some(error), .. }))) => return Some(error.message),
             Ok(Ok(Some(_))) => {}
             Ok(Ok(None)) => return Some("ended without a word".into()),
@@ -108,7 +110,7 @@ async fn stream(cluster: &Cluster, frames: Vec<v1::ClientFrame>) -> Option<Strin
 }
 
 fn hello() -> v1::Hello {
-    let open = v1::OpenSessionRequest { timeout_ms: 10_000, ..Default::default() };
+    let open = v1::OpenSessionRequest { timeout_ms: NEVER.as_millis() as u64, ..Default::default() };
     v1::Hello { open: Some(open), ..Default::default() }
 }
 
@@ -120,9 +122,10 @@ fn put_op(id: u64, value: Vec<u8>) -> v1::ClientOp {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frames_that_are_too_large_or_make_no_sense_end_their_stream_alone() {
     let cluster = Cluster::start(1, &[]).await;
+    let moment = Duration::from_secs(1);
     let healthy =
         v1::ClientFrame { hello: Some(hello()), ops: vec![put_op(1, b"v".to_vec())], ..Default::default() };
-    assert_eq!(stream(&cluster, vec![healthy.clone()]).await, None, "a proper stream goes on");
+    assert_eq!(stream(&cluster, vec![healthy.clone()], moment).await, None, "a proper stream goes on");
     let silent = v1::ClientFrame { hello: None, ..healthy.clone() };
     let huge = v1::ClientFrame { ops: vec![put_op(2, vec![0; 80 << 20])], ..Default::default() };
     let stranger = v1::Hello { attach: 999, secret: vec![1; 16].into(), ..Default::default() };
@@ -133,13 +136,14 @@ async fn frames_that_are_too_large_or_make_no_sense_end_their_stream_alone() {
         ("80 MiB", vec![healthy.clone(), huge]),
         ("a session that is not there", vec![stranger]),
     ] {
-        let said = stream(&cluster, frames).await;
+        let said = stream(&cluster, frames, PATIENCE).await;
         assert!(said.as_ref().is_some_and(|said| said.len() > 10), "{name}: {said:?}");
     }
     let many = (1..=50_000).map(|id| put_op(id, b"v".to_vec())).collect();
     let many = v1::ClientFrame { hello: Some(hello()), ops: many, ..Default::default() };
-    stream(&cluster, vec![many]).await; // answered or refused one by one, without effect on other clients
-    put(&cluster.members[0], "/k", b"fine", 0).await.expect("the server goes on");
+    // These are answered or refused one by one. A busy machine may still be working on them afterwards.
+    stream(&cluster, vec![many], moment).await;
+    eventually("the server goes on", async || put(&cluster.members[0], "/k", b"fine", 0).await.is_ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -151,16 +155,12 @@ async fn without_room_on_disk_only_what_makes_room_is_accepted() {
     cluster.members[0].options.flags =
         ["--reserve-disk-bytes", "1000000000000000"].map(String::from).to_vec();
     cluster.members[0].start();
-    let deadline = Instant::now() + PATIENCE;
-    let refused = loop {
-        match put(&cluster.members[0], "/k", b"w", 0).await {
-            Err(status) if detail(&status).is_some_and(|error| error.code() == v1::ErrorCode::NoSpace) => {
-                break status;
-            }
-            Ok(_) | Err(_) => assert!(Instant::now() < deadline, "writes are not refused"),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    };
+    let is_no_space =
+        |status: &tonic::Status| detail(status).is_some_and(|error| error.code() == v1::ErrorCode::NoSpace);
+    let write = async |key: &str| put(&cluster.members[0], key, b"w", 0).await;
+    eventually("writes are refused", async || write("/other").await.as_ref().is_err_and(is_no_space)).await;
+    let refused = write("/k").await.expect_err("there is no room");
+    assert!(is_no_space(&refused), "{refused:?}");
     assert_eq!(detail(&refused).expect("typed").certainty(), v1::Certainty::NotProposed, "{refused:?}");
     assert!(refused.message().len() > 20, "{refused:?}");
     let record = read(&cluster.members[0], "/k").await.expect("reads go on");

@@ -5,13 +5,13 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
 use oarlock_proto::unstable::peer::JoinToken;
 use oarlock_test_cluster::{
-    Certificates, Cluster, CommandOutput, Oarlock, PATIENCE, binary, eventually, free_ports, wait_for_line,
+    Certificates, Cluster, CommandOutput, Oarlock, Polling, binary, eventually, free_ports, wait_for_line,
 };
 use prost::Message;
 use sha2::{Digest, Sha256};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// A cluster of one member that issues invitations, and the command line of its operator.
@@ -128,18 +128,15 @@ impl Newcomer {
 
     /// Waits until the member exits by itself with this code, and returns its log.
     async fn ends(&mut self, code: i32) -> String {
-        let deadline = Instant::now() + PATIENCE;
-        let mut process = self.process.take().expect("it was started");
+        let mut polling = Polling::start();
         loop {
-            if let Some(status) = process.try_wait().expect("our own child") {
+            if let Some(status) =
+                self.process.as_mut().expect("it was started").try_wait().expect("our own child")
+            {
                 assert_eq!(status.code(), Some(code), "{}", self.log());
                 return self.log();
             }
-            if Instant::now() > deadline {
-                self.process = Some(process);
-                panic!("it goes on: {}", self.log());
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(polling.next_pause(|| format!("it goes on: {}", self.log()))).await;
         }
     }
 

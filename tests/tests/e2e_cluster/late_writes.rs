@@ -1,7 +1,7 @@
 //! Tests writes of which a copy is still on its way when the call ends.
 
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, TestProxy};
+use oarlock_test_cluster::{Cluster, PATIENCE, TestProxy, eventually};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -21,23 +21,20 @@ async fn a_copy_that_arrives_after_its_name_was_forgotten_has_no_effect() {
     let applied = || async { cluster.members[0].status().await.expect("it runs").applied_index };
     let before = applied().await;
     tokio::time::sleep(LATE + Duration::from_secs(1)).await;
-    assert!(applied().await > before, "the late copy has reached the log");
+    eventually("the late copy has reached the log", async || applied().await > before).await;
     assert_eq!(client.get("/counter").await.expect("it serves").expect("it exists").text(), "1");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_waits_in_a_paused_member_is_unknown_whatever_the_others_say() {
     let mut cluster = Cluster::start(3, &[]).await;
-    let client = Client::builder()
-        .deadline(Duration::from_secs(3))
-        .connect(cluster.endpoints())
-        .await
-        .expect("it serves");
+    let client = Client::builder().deadline(PATIENCE).connect(cluster.endpoints()).await.expect("it serves");
     client.put("/counter", "0").await.expect("it serves");
     let in_use =
         cluster.members.iter().position(|member| member.client_url() == client.endpoint()).expect("a member");
     cluster.members[in_use].pause();
     (1..3).for_each(|step| cluster.members[(in_use + step) % 3].kill());
-    let error = client.add("/counter", 1).await.expect_err("there is no majority");
+    let hasty = client.with_deadline(Duration::from_secs(3));
+    let error = hasty.add("/counter", 1).await.expect_err("there is no majority");
     assert!(!error.had_no_effect(), "{error:?}");
 }

@@ -1,6 +1,6 @@
 //! Tests what operators and clients are told about a site that a failover has left behind, or that is lost for good.
 
-use super::sites::has_begun;
+use super::sites::{has_begun, make_site_lead};
 use oarlock_test_cluster::{Oarlock, TestProxy, TwoSites, free_ports, wait_for_value};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read};
@@ -26,7 +26,7 @@ async fn wait_for_findings(oarlock: &Oarlock, expected: &[&str]) -> String {
 
 async fn fail_over(sites: &mut TwoSites) {
     sites.kill("a");
-    sites.oarlock("b").retry(&["site", "failover", "b", "--pause", "0"]).await;
+    make_site_lead(&sites.oarlock("b"), &["site", "failover", "b", "--pause", "0"]).await;
     sites.wait_for_status("b", has_begun(1)).await;
 }
 
@@ -109,8 +109,7 @@ async fn doctor_sees_a_split_brain_although_the_old_site_answers_first() {
     far.delay(Duration::ZERO, Duration::from_millis(150));
     let at_both = Oarlock::new(&[sites.endpoints("a"), vec![far.url.clone()]].concat());
     // A loaded machine may delay site b beyond what doctor waits for.
-    let mut runs = std::iter::repeat_with(|| at_both.run(&["doctor"])).take(8);
-    assert!(runs.any(|ran| ran.out.contains("still takes writes")), "{:?}", at_both.run(&["doctor"]));
+    wait_for_value(async || at_both.run(&["doctor"]), |ran| ran.out.contains("still takes writes")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

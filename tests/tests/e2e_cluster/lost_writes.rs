@@ -2,9 +2,9 @@
 
 use oarlock_client::Client;
 use oarlock_client::site::Failover;
-use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, wait_for_sites};
+use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, wait_for_sites, wait_for_value};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Runs `site lost` without any member to ask, and returns the objects that it prints.
 fn lost(arguments: &[&str]) -> Vec<Value> {
@@ -50,16 +50,12 @@ async fn the_writes_that_only_the_old_site_had_are_listed_before_and_after_its_r
     cluster.members[0].start();
     wait_for_sites(&client, &cluster.members[0].client_url(), "n1 answers", |_| true).await;
     at_b.return_site("main").await.expect("its member answers");
-    let deadline = Instant::now() + PATIENCE;
-    let old = loop {
-        let mut entries = std::fs::read_dir(&data_dir).expect("listed").map(|entry| entry.expect("listed"));
-        if let Some(old) = entries.find(|entry| entry.file_name().to_string_lossy().starts_with("member-of-"))
-        {
-            break old.path().display().to_string();
-        }
-        assert!(Instant::now() < deadline, "{}", cluster.members[0].last_words());
-        tokio::time::sleep(Duration::from_millis(50)).await;
+    let find_old = async || {
+        let entries = std::fs::read_dir(&data_dir).expect("listed");
+        let mut paths = entries.map(|entry| entry.expect("listed").path().display().to_string());
+        paths.find(|path| path.contains("/member-of-"))
     };
+    let old = wait_for_value(find_old, Option::is_some).await.expect("it was awaited");
     assert_eq!(lost(&[&old]).iter().map(essence).collect::<Vec<_>>(), expected);
     let table = Oarlock::new(&[]).run(&["site", "lost", &old]);
     assert!(table.out.contains("/order") && table.out.contains("to session"), "{table:?}");

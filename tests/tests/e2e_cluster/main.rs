@@ -20,6 +20,7 @@ mod input;
 mod invite;
 mod kept;
 mod late_writes;
+mod logs;
 mod lost_site;
 mod lost_writes;
 mod member_facts;

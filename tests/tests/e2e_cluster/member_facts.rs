@@ -1,9 +1,10 @@
 //! Tests small facts that members report: addresses, ages, leaders, and times in their log.
 
+use crate::logs::final_log;
 use oarlock_proto::etcd::etcdserverpb as pb;
 use oarlock_proto::etcd::etcdserverpb::cluster_client::ClusterClient;
 use oarlock_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE, eventually};
+use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, eventually};
 use oarlock_tests::put;
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -14,6 +15,7 @@ async fn whoever_asks_a_new_member_for_addresses_gets_its_own() {
     let cluster = Cluster::spawn(3, &[]);
     let node = &cluster.members[1];
     let deadline = Instant::now() + PATIENCE;
+    // The loop has no pause, so that it gets the very first answer.
     let members = loop {
         assert!(Instant::now() < deadline, "it does not serve");
         let Ok(channel) = node.channel().await else { continue };
@@ -69,13 +71,16 @@ async fn a_members_id_is_shown_in_one_way() {
     cluster.wait_ready().await;
     cluster.join("n4").await;
     assert!(cluster.members[next].stop().await);
-    let mut told: Vec<String> = cluster.members.iter().map(MemberProcess::log).collect();
+    let mut told = Vec::new();
     for arguments in
         [&["member", "ls"][..], &["status"], &["status", "-o", "json"], &["member", "ls", "-o", "json"]]
     {
         told.push(oarlock.run(arguments).out);
     }
     told.push(cluster.members[leader].http_get("/metrics").await.expect("an answer"));
+    for member in &mut cluster.members {
+        told.push(final_log(member).await);
+    }
     for id in ids {
         let (shown, padded) = (format!("{id:x}"), format!("{id:016x}"));
         assert!(told.iter().any(|text| text.contains(&shown)), "{shown} is not told");

@@ -1,13 +1,27 @@
 //! Tests how real members join, are removed, restart, move and shut down, and what removed members do.
 
+use crate::accidents::{assert_answers, at};
 use oarlock_client::Client;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
 use oarlock_proto::v1::{self, cluster_client::ClusterClient};
 use oarlock_test_cluster::{
-    Cluster, MemberOptions, MemberProcess, Oarlock, PATIENCE, call, eventually, free_ports, wait_for_value,
+    Cluster, MemberOptions, MemberProcess, NEVER, Oarlock, PATIENCE, call, eventually, free_ports,
+    wait_for_value,
 };
 use oarlock_tests::{put, read};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+/// Removes the member with this id. The leader refuses that until it has heard from enough of the others.
+async fn remove(through: &MemberProcess, id: u64) {
+    let request = || async {
+        let channel = through.channel().await?;
+        ClusterClient::new(channel).remove_member(v1::RemoveMemberRequest { id }).await
+    };
+    let is_early = |status: &tonic::Status| status.message().contains("can be reached");
+    let removed =
+        wait_for_value(async || call(request).await, |result| !result.as_ref().is_err_and(is_early));
+    removed.await.expect("a member can be removed");
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_joins_becomes_a_voter_and_is_removed() {
@@ -17,22 +31,10 @@ async fn a_member_joins_becomes_a_voter_and_is_removed() {
     cluster.wait_ready().await;
     let record = read(&cluster.members[fourth], "/before").await.expect("the new member serves reads");
     assert_eq!(record.expect("it has what was written before it joined").value, "1");
-    let deadline = Instant::now() + PATIENCE;
-    let id = loop {
-        let members = cluster.list_members(0).await;
-        let member = members.iter().find(|member| member.name == "n4").expect("it is a member");
-        if !member.learner {
-            break member.id;
-        }
-        assert!(Instant::now() < deadline, "the learner was not promoted: {members:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    };
-    call(|| async {
-        let channel = cluster.members[0].channel().await?;
-        ClusterClient::new(channel).remove_member(v1::RemoveMemberRequest { id }).await
-    })
-    .await
-    .expect("a member can be removed");
+    let all_vote = |members: &Vec<v1::Member>| members.iter().all(|member| !member.learner);
+    let members = wait_for_value(async || cluster.list_members(0).await, all_vote).await;
+    let id = members.iter().find(|member| member.name == "n4").expect("it is a member").id;
+    remove(&cluster.members[0], id).await;
     assert_eq!(cluster.list_members(0).await.len(), 3);
     let exit = cluster.members[fourth].wait_exit().await;
     assert!(exit.is_some(), "a removed member stops; see {}", cluster.members[fourth].log_path().display());
@@ -46,30 +48,31 @@ async fn a_client_that_prefers_the_leader_follows_it() {
     let follower = cluster.follower().await;
     let given = cluster.members[follower].client_url();
     let other = Client::connect([given.clone()]).await.expect("it serves");
-    let client = Client::builder().prefer_leader(true).connect([given.clone()]).await.expect("it serves");
+    let client = Client::builder()
+        .prefer_leader(true)
+        .deadline(PATIENCE)
+        .connect([given.clone()])
+        .await
+        .expect("it serves");
     for leader in [(follower + 1) % 3, follower] {
         cluster.lead(leader).await;
-        let deadline = Instant::now() + PATIENCE;
-        while client.endpoint() != cluster.members[leader].client_url() {
-            assert!(Instant::now() < deadline, "it still uses {}", client.endpoint());
+        let endpoint_after_put = async || {
             client.put("/k", "v").await.expect("any member serves");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+            client.endpoint()
+        };
+        wait_for_value(endpoint_after_put, |used| *used == cluster.members[leader].client_url()).await;
         client.put("/k", "v").await.expect("the leader serves");
     }
     assert_eq!(other.endpoint(), given, "others stay where they are");
     // The other members regard the silent member as the leader until they have replaced it.
     cluster.members[follower].pause();
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    eventually("the client uses the new leader", async || {
         client.put("/k", "v").await.expect("the others serve");
-        let status = client.status_of(&client.endpoint(), Duration::from_secs(1)).await;
-        if status.is_ok_and(|status| status.role() == v1::status_response::Role::Leader) {
-            break;
-        }
-        assert!(Instant::now() < deadline, "it still uses {}", client.endpoint());
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        let used = cluster.members.iter().find(|member| member.client_url() == client.endpoint());
+        let status = used.expect("it knows no other").status().await;
+        status.is_some_and(|status| status.role() == v1::status_response::Role::Leader)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,12 +82,7 @@ async fn the_leader_can_be_removed() {
     let id =
         cluster.members[leader].status().await.expect("it answers").header.expect("always there").member_id;
     let other = (leader + 1) % 3;
-    call(|| async {
-        let channel = cluster.members[other].channel().await?;
-        ClusterClient::new(channel).remove_member(v1::RemoveMemberRequest { id }).await
-    })
-    .await
-    .expect("the leader can be removed through another member");
+    remove(&cluster.members[other], id).await;
     assert!(cluster.members[leader].wait_exit().await.is_some(), "a removed leader stops");
     cluster.members[leader].kill();
     call(|| async { put(&cluster.members[other], "/k", b"v", 0).await.map(tonic::Response::new) })
@@ -99,17 +97,14 @@ async fn a_follower_and_the_leader_are_removed_through_themselves() {
         cluster.lead(1).await;
         let member = &cluster.members[removed];
         let oarlock = Oarlock::new(&[member.client_url()]);
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let output = oarlock.run(&["--timeout", "30s", "member", "remove", member.name()]);
+        eventually("the member is removed", async || {
+            let output = oarlock.run(&["--timeout", "60s", "member", "remove", member.name()]);
             // A busy cluster may refuse the change. The exit code must tell whether it has happened.
             let is_removed = cluster.list_members(0).await.iter().all(|listed| listed.name != member.name());
             assert_eq!(output.code == 0, is_removed, "{}: {output:?}", member.name());
-            if is_removed {
-                break;
-            }
-            assert!(Instant::now() < deadline, "{output:?}");
-        }
+            is_removed
+        })
+        .await;
         assert!(cluster.members[removed].wait_exit().await.is_some(), "a removed member stops");
         cluster.members[removed].kill();
     }
@@ -123,11 +118,14 @@ async fn a_client_outlives_all_members_that_it_knew_at_its_start() {
     client.put("/k", "1").await.expect("it serves");
     let successor = cluster.join("n2").await;
     // The client reads the members every 30 seconds, while it makes calls.
-    for _ in 0..35 {
+    let url = cluster.members[successor].client_url();
+    eventually("the client knows the new member", async || {
         client.put("/k", "1").await.expect("it serves");
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-    Oarlock::new(&[cluster.members[successor].client_url()]).text(&["member", "remove", "n1"]);
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        client.endpoints().contains(&url)
+    })
+    .await;
+    Oarlock::new(&[url]).retry(&["member", "remove", "n1"]).await;
     cluster.members[0].kill();
     client.put("/k", "2").await.expect("it knows the new member");
 }
@@ -272,7 +270,7 @@ async fn two_of_three_move_and_one_of_them_to_where_the_other_was() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_have_all_moved_find_each_other_by_the_list() {
     let mut cluster = Cluster::start(3, &["--heartbeat-interval=50", "--election-timeout=500"]).await;
-    put(&cluster.members[0], "/k", b"before", 0).await.expect("it serves");
+    at(&cluster.members[0]).retry(&["put", "/k", "before"]).await;
     cluster.members.iter_mut().for_each(MemberProcess::kill);
     let ports = free_ports(3);
     let place = |(member, port): (&MemberProcess, &u16)| format!("{}=http://127.0.0.1:{port}", member.name());
@@ -283,8 +281,7 @@ async fn members_that_have_all_moved_find_each_other_by_the_list() {
         member.start();
     }
     cluster.wait_ready().await;
-    let record = read(&cluster.members[1], "/k").await.expect("it serves").expect("it was written");
-    assert_eq!(record.value, "before");
+    assert_answers(&cluster.members[1], "before").await;
     wait_found(&cluster).await;
 }
 
@@ -296,7 +293,7 @@ async fn one_member_that_is_left_goes_on_with_everything() {
     let left = cluster.follower().await;
     let others = [(left + 1) % 3, (left + 2) % 3];
     let client = Client::connect(cluster.endpoints()).await.expect("it serves");
-    let session = client.session().timeout(Duration::from_secs(60)).open().await.expect("opened");
+    let session = client.session().timeout(NEVER).open().await.expect("opened");
     let hold = session.mutex("held").acquire().await.expect("free");
     let token = hold.token().expect("held");
 

@@ -1,5 +1,6 @@
 //! Tests the DNS of a site that another site has replaced.
 
+use crate::sites::make_site_lead;
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use oarlock_test_cluster::{TwoSites, eventually, free_ports};
@@ -11,6 +12,7 @@ fn resolve(server: &str) -> Option<(ResponseCode, Vec<String>)> {
     let mut query = Message::query();
     query.add_query(Query::query(Name::from_ascii("web.service.oarlock.").expect("a name"), RecordType::A));
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
+    // Not a timeout: a datagram may be lost, and the caller asks again.
     socket.set_read_timeout(Some(Duration::from_secs(1))).expect("it is not zero");
     socket.send_to(&query.to_vec().expect("encoded"), server).expect("sent");
     let mut datagram = [0; 512];
@@ -35,7 +37,7 @@ async fn the_old_site_answers_servfail_instead_of_its_old_instances() {
 
     // A paused member keeps its cache of the instances. One that starts would fail for lack of it.
     sites.members("a")[0].pause();
-    sites.oarlock("b").retry(&["--timeout", "3s", "site", "failover", "b", "--pause", "0"]).await;
+    make_site_lead(&sites.oarlock("b"), &["--timeout", "3s", "site", "failover", "b", "--pause", "0"]).await;
     sites.members("a")[0].resume();
     let refused = Some((ResponseCode::ServFail, Vec::new()));
     eventually("the old site refuses", async || resolve(&server) == refused).await;

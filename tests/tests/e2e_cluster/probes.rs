@@ -4,9 +4,8 @@ use oarlock_proto::etcd::etcdserverpb as pb;
 use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
 use oarlock_proto::etcd::etcdserverpb::lease_client::LeaseClient;
 use oarlock_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
-use oarlock_test_cluster::{Cluster, MemberProcess, PATIENCE, wait_for_value};
+use oarlock_test_cluster::{Cluster, MemberProcess, eventually, wait_for_value};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
 use tonic::Code;
 
 /// Returns the status and the body of an HTTP response.
@@ -50,13 +49,8 @@ async fn probes_learn_what_stops_writes() {
     assert_eq!(get(second, "/health?exclude=CORRUPT").await.0, 503);
     // The member must remain reachable. Otherwise, no client could free space.
     assert_eq!((get(second, "/readyz").await.0, get(second, "/livez").await.0), (200, 200));
-    let deadline = Instant::now() + PATIENCE;
-    let refused = loop {
-        match grant(second).await {
-            Ok(()) => assert!(Instant::now() < deadline, "leases are granted without room"),
-            Err(refused) => break refused,
-        }
-    };
+    let refused =
+        wait_for_value(async || grant(second).await, Result::is_err).await.expect_err("it was awaited");
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
 
     alarm(first, AlarmAction::Activate, pb::AlarmType::Corrupt).await;
@@ -80,13 +74,12 @@ async fn probes_learn_what_stops_writes() {
 async fn a_member_over_its_quota_says_so() {
     let cluster = Cluster::start(1, &["--quota-backend-bytes", "500000"]).await;
     let member = &cluster.members[0];
-    let deadline = Instant::now() + PATIENCE;
     let mut number = 0;
-    while crate::space::put_noise(member, number).await.is_ok() {
-        assert!(Instant::now() < deadline, "the quota has no effect");
+    eventually("the quota refuses a write", async || {
         number += 1;
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        crate::space::put_noise(member, number).await.is_err()
+    })
+    .await;
     let (status, body) = get(member, "/health").await;
     assert!(status == 503 && body.contains("ALARM NOSPACE"), "{status} {body}");
     // etcd's alert compares these two metrics, and fires above 95 %. They are up to a second old.
@@ -98,5 +91,5 @@ async fn a_member_over_its_quota_says_so() {
         };
         figure("etcd_mvcc_db_total_size_in_bytes ") / figure("etcd_server_quota_backend_bytes ")
     };
-    oarlock_test_cluster::wait_for_value(used_part, |part| *part > 0.95).await;
+    wait_for_value(used_part, |part| *part > 0.95).await;
 }

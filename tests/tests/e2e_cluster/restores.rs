@@ -1,6 +1,8 @@
 //! Tests that the clients and members of an earlier cluster do not take a restored cluster for their own.
 
 use crate::accidents::{assert_answers, at};
+use crate::logs::final_log;
+use crate::sites::make_site_lead;
 use futures::StreamExt;
 use oarlock_client::{Client, Watch, WatchItem, prefix};
 use oarlock_proto::v1::ErrorCode;
@@ -86,7 +88,7 @@ async fn a_cluster_at_the_old_addresses_stays_apart_from_an_old_member_and_the_o
     restore(&mut old[0], &backup, "restored");
     assert_answers(&old[0], "restored").await;
     // The old site still has its own history, and its later timeline does not stop the restored cluster.
-    sites.oarlock("b").retry(&["site", "failover", "b", "--yes", "--pause", "0"]).await;
+    make_site_lead(&sites.oarlock("b"), &["site", "failover", "b", "--yes", "--pause", "0"]).await;
     assert_answers(&sites.members("b")[0], "later").await;
     sites.oarlock("a").retry(&["put", "/k", "newest"]).await;
     for member in sites.members("a") {
@@ -94,7 +96,7 @@ async fn a_cluster_at_the_old_addresses_stays_apart_from_an_old_member_and_the_o
     }
     assert_answers(&sites.members("b")[0], "later").await;
     assert_eq!(sites.cluster.list_members(0).await.len(), 3);
-    for member in &sites.cluster.members {
-        assert!(!member.log().contains("stops for good"), "{}", member.last_words());
+    for member in &mut sites.cluster.members {
+        assert!(!final_log(member).await.contains("stops for good"), "{}", member.last_words());
     }
 }

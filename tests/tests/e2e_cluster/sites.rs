@@ -2,11 +2,11 @@
 
 use oarlock_client::Client;
 use oarlock_test_cluster::{
-    Cluster, DEFAULT_ELECTIONS, MemberProcess, Oarlock, PATIENCE, TwoSites, previous,
+    Cluster, DEFAULT_ELECTIONS, MemberProcess, Oarlock, PATIENCE, TwoSites, eventually, previous,
+    wait_for_value,
 };
 use oarlock_tests::put;
 use serde_json::Value;
-use std::time::{Duration, Instant};
 
 /// Exit code of the command line for a refused order.
 const REFUSED: i32 = 5;
@@ -23,6 +23,12 @@ fn old_data(member: &MemberProcess) -> String {
 /// Returns the condition that a status of the sites has this timeline and a leader.
 pub fn has_begun(timeline: u64) -> impl Fn(&Value) -> bool {
     move |status| status["timeline"] == timeline && status["has_leader"] == true
+}
+
+/// Repeats a failover or a switchover until the site leads. An order whose answer came too late may have taken effect.
+pub async fn make_site_lead(oarlock: &Oarlock, order: &[&str]) {
+    wait_for_value(async || oarlock.run(order), |ran| ran.code == 0 || ran.err.contains("leads already"))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -70,7 +76,7 @@ async fn a_failover_keeps_covered_writes_and_the_old_site_returns_with_a_list_of
 
     // The third member misses the order, and hears of it from the others.
     sites.members("b")[1].start();
-    at_b.retry(&["site", "failover", "b", "--pause", "0"]).await;
+    make_site_lead(&at_b, &["site", "failover", "b", "--pause", "0"]).await;
     sites.wait_for_status("b", has_begun(1)).await;
     assert!(at_b.fails(REFUSED, &["site", "failover", "b"]).contains("timeline 1 goes on"));
     sites.members("b")[2].start();
@@ -80,13 +86,10 @@ async fn a_failover_keeps_covered_writes_and_the_old_site_returns_with_a_list_of
     assert!(client.get("/lost").await.expect("read").is_none());
 
     sites.restart("a");
-    let deadline = Instant::now() + PATIENCE;
     // The command line would go on to site b, so the write is sent to one member.
     let has_stopped = |status: tonic::Status| status.message().contains("timeline 1");
-    while !put(&sites.members("a")[0], "/late", b"4", 0).await.is_err_and(has_stopped) {
-        assert!(Instant::now() < deadline, "the old site goes on");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let old = &sites.cluster.members[0];
+    eventually("the old site stops", async || put(old, "/late", b"4", 0).await.is_err_and(has_stopped)).await;
     sites.members("a")[2].kill();
     let first = at_b.run(&["site", "return", "a"]);
     assert!(first.err.contains("n3 did not answer"), "{first:?}");
@@ -97,7 +100,7 @@ async fn a_failover_keeps_covered_writes_and_the_old_site_returns_with_a_list_of
     let directories: Vec<String> = sites.members("a").iter().map(old_data).collect();
     let lost = at_a.text(&[vec!["site", "lost"], directories.iter().map(String::as_str).collect()].concat());
     assert!(lost.contains("/lost") && !lost.contains("/covered"), "{lost}");
-    at_a.retry(&["site", "switchover", "a"]).await;
+    make_site_lead(&at_a, &["site", "switchover", "a"]).await;
     assert_eq!(at_a.text(&["get", "/new"]), "3");
 }
 
@@ -111,14 +114,14 @@ async fn the_old_history_can_be_chosen_after_a_mistaken_failover() {
     at_a.text(&["put", "/only-a", "1"]);
     sites.members("a")[0].pause();
     sites.restart("b");
-    at_b.retry(&["site", "failover", "b", "--pause", "0"]).await;
+    make_site_lead(&at_b, &["site", "failover", "b", "--pause", "0"]).await;
     at_b.text(&["put", "/only-b", "2"]);
     sites.members("a")[0].resume();
     sites.members("a")[0].wait_for_log("a later timeline has begun").await;
 
     let refusal = at_a.fails(REFUSED, &["site", "failover", "a", "--above", "0"]);
     assert!(refusal.contains("`oarlock site failover a --above 1`"), "{refusal}");
-    at_a.retry(&["site", "failover", "a", "--pause", "0"]).await;
+    make_site_lead(&at_a, &["site", "failover", "a", "--pause", "0"]).await;
     sites.wait_for_status("a", has_begun(16)).await;
     at_a.retry(&["site", "return", "b"]).await;
     sites.wait_until_whole().await;
@@ -141,7 +144,7 @@ async fn after_a_power_cut_of_both_sites_each_command_tells_what_is_there_and_wh
     let status = sites.wait_for_status("b", |status| status["covered"] != 0).await;
     assert_eq!([&status["covered"], &status["sites"][1]["revision"]], [&covered; 2], "{status}");
 
-    at_b.retry(&["site", "failover", "b", "--pause", "1h"]).await;
+    make_site_lead(&at_b, &["site", "failover", "b", "--pause", "1h"]).await;
     assert_ne!(at_b.run(&["--timeout", "2s", "lock", "job", "--wait", "2s", "--", "true"]).code, 0);
     at_b.text(&["site", "resume"]);
     at_b.text(&["lock", "job", "--", "true"]);
@@ -220,7 +223,7 @@ async fn a_member_of_the_previous_release_is_named_until_it_runs() {
     sites.add_to_b();
     sites.wait_until_whole().await;
     for site in ["b", "a"] {
-        oarlock.retry(&["site", "switchover", site]).await;
+        make_site_lead(&oarlock, &["site", "switchover", site]).await;
     }
     sites.cluster.wait_equal_digests().await;
 }

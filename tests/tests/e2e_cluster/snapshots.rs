@@ -1,11 +1,10 @@
 //! Tests snapshots that `oarlock` saves: the file is complete or absent, readable only by its owner, and no temporary
 //! files remain.
 
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, PATIENCE};
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, eventually};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Child;
-use std::time::{Duration, Instant};
 
 fn names(directory: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(directory).expect("listed");
@@ -57,19 +56,15 @@ async fn a_save_that_comes_to_nothing_leaves_nothing() {
     let oarlock = Oarlock::new(&cluster.endpoints());
     let place = tempfile::tempdir().expect("a temporary directory");
     cluster.members[0].pause();
-    let save = start(&oarlock, place.path(), "db");
-    let deadline = Instant::now() + PATIENCE;
-    while names(place.path()).is_empty() {
-        assert!(Instant::now() < deadline, "it does not begin");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let path = place.path().join("db").to_string_lossy().into_owned();
+    let save = oarlock.start(&mut oarlock.command(&["--timeout=1h", "snapshot", "save", &path]));
+    eventually("the save begins", async || !names(place.path()).is_empty()).await;
     assert_ne!(names(place.path()), ["db"]);
     interrupt(&save);
     let interrupted = CommandOutput::from(save.wait_with_output().expect("it ends"));
     assert!(interrupted.code == 1 && interrupted.err.contains("interrupted"), "{interrupted:?}");
     assert!(names(place.path()).is_empty());
     cluster.members[0].kill();
-    let path = place.path().join("db").to_string_lossy().into_owned();
     assert!(oarlock.fails(6, &["--timeout", "1s", "snapshot", "save", &path]).contains("cannot connect"));
     assert!(names(place.path()).is_empty());
 }

@@ -113,6 +113,7 @@ async fn the_quota_counts_a_value_once_and_no_garbage() {
     for key in 0..8 {
         fill(member, [key]).await;
         cluster.compact(0).await;
+        // The member measures its size each second, so some of these rounds see a measurement with garbage.
         sleep(Duration::from_millis(200)).await;
     }
 
@@ -131,7 +132,8 @@ async fn early_compaction_takes_only_the_oldest_history_and_is_reported() {
     let member = &cluster.members[0];
     fill(member, [0; 19]).await;
     member.wait_for_log("before the end of its retention").await;
-    assert_eq!(compacted(member).await, 5, "three values less make 85 %");
+    let revision = wait_for_value(async || compacted(member).await, |revision| *revision != 0).await;
+    assert_eq!(revision, 5, "three values less make 85 %");
 
     let oarlock = Oarlock::new(&cluster.endpoints());
     let doctor = async || oarlock.run(&["--output", "json", "doctor"]).out;

@@ -3,7 +3,9 @@
 
 use futures::future::join_all;
 use oarlock_proto::v1::{self, kv_client::KvClient};
-use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, binary, free_ports, wait_for_line, wait_for_value};
+use oarlock_test_cluster::{
+    Cluster, Oarlock, PATIENCE, Polling, binary, free_ports, wait_for_line, wait_for_value,
+};
 use oarlock_tests::put;
 use serde_json::Value;
 use std::fs::File;
@@ -37,6 +39,7 @@ async fn idle(port: u16) -> Vec<TcpStream> {
         let mut socket = TcpStream::connect(("127.0.0.1", port)).await.ok()?;
         socket.write_all(GREETING).await.ok().map(|()| socket)
     };
+    // Not a timeout: the kernel accepts a connection at once, unless the queue of a member at its limit is full.
     let connected = (0..IDLE).map(|_| timeout(Duration::from_secs(20), connect()));
     join_all(connected).await.into_iter().filter_map(|socket| socket.ok().flatten()).collect()
 }
@@ -80,9 +83,13 @@ async fn a_log_that_cannot_be_written_stops_nobody() {
         cluster.wait_ready().await;
         put(&cluster.members[0], "/k", b"v", 0).await.unwrap_or_else(|status| panic!("{name}: {status:?}"));
         if name != "unread" {
-            let metrics = cluster.members[0].http_get("/metrics").await.expect("served");
-            let lost = metrics.lines().find_map(|line| line.strip_prefix("oarlock_log_lost_lines_total "));
-            assert!(lost.is_some_and(|lost| lost != "0"), "{name}: {lost:?}");
+            let lost = async || {
+                let metrics = cluster.members[0].http_get("/metrics").await.expect("served");
+                let count =
+                    metrics.lines().find_map(|line| line.strip_prefix("oarlock_log_lost_lines_total "));
+                count.and_then(|count| count.parse::<u64>().ok())
+            };
+            wait_for_value(lost, |count| *count > Some(0)).await;
         }
         assert!(cluster.members[0].stop().await, "{name}: it ends well");
     }
@@ -152,15 +159,15 @@ async fn fills_up_and_comes_back(cluster: &Cluster, limit: &str, round: u64) {
     };
     let member = &cluster.members[0];
     let mut taken = 0;
-    let deadline = Instant::now() + PATIENCE;
+    let mut polling = Polling::start();
     let refused = loop {
         match put(member, &format!("/large/{taken}"), &value(), 0).await {
             Ok(_) => taken += 1,
             Err(status) if taken >= 10 => break status,
             // The space of deleted records is reclaimed gradually.
             Err(status) => {
-                assert!(Instant::now() < deadline, "round {round}, {taken} writes: {status:?}");
-                tokio::time::sleep(Duration::from_millis(100)).await;
+                let message = || format!("round {round}, {taken} writes: {status:?}");
+                tokio::time::sleep(polling.next_pause(message)).await;
             }
         }
         assert!(taken < 300, "it takes more than there is room for");
@@ -169,11 +176,7 @@ async fn fills_up_and_comes_back(cluster: &Cluster, limit: &str, round: u64) {
     let oarlock = Oarlock::new(&cluster.endpoints());
     oarlock.text(&["delete", "--prefix", "/large/"]);
     oarlock.text(&["compact"]);
-    let deadline = Instant::now() + PATIENCE;
-    while let Err(status) = put(member, "/small", b"v", 0).await {
-        assert!(Instant::now() < deadline, "round {round}: {status:?}; {}", member.last_words());
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    drop(wait_for_value(async || put(member, "/small", b"v", 0).await, Result::is_ok).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -181,7 +184,6 @@ async fn systemd_is_told_when_clients_are_served_and_when_the_end_begins() {
     let mut cluster = Cluster::prepare(2, &[]);
     let path = cluster.directory().join("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket");
-    socket.set_read_timeout(Some(Duration::from_secs(3))).expect("a time");
     let told = || {
         let mut text = [0; 64];
         socket.recv(&mut text).map(|length| String::from_utf8_lossy(&text[..length]).into_owned())
@@ -190,6 +192,9 @@ async fn systemd_is_told_when_clients_are_served_and_when_the_end_begins() {
         command.env("NOTIFY_SOCKET", &path);
         command
     });
+    cluster.members[0].wait_for_log("serving clients").await;
+    // Not a timeout: silence is the right result.
+    socket.set_read_timeout(Some(Duration::from_secs(1))).expect("a time");
     told().expect_err("without a quorum nobody is served");
     socket.set_read_timeout(Some(PATIENCE)).expect("a time");
     cluster.members[1].start();

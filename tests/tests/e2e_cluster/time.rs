@@ -1,8 +1,9 @@
 //! Tests that delays, times to live and revisions depend on no member's wall clock, start or leadership.
 
+use crate::sites::make_site_lead;
 use oarlock_client::Client;
 use oarlock_faults::clock::Clock;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites, wait_for_value};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, PATIENCE, Polling, TwoSites, wait_for_value};
 use std::time::{Duration, Instant, SystemTime};
 
 pub const YEAR_MS: i64 = 365 * 86_400_000;
@@ -43,25 +44,32 @@ async fn write_a_year_ahead(cluster: &mut Cluster) -> Option<()> {
     Some(())
 }
 
-/// Waits until the lock `job` has a claim in this state, and returns its description.
-async fn wait_for_state(oarlock: &Oarlock, state: &str) -> String {
-    let describe = async || oarlock.run(&["lock", "why", "job"]);
+/// Waits until a lock has a claim in this state, and returns its description.
+async fn wait_for_state(oarlock: &Oarlock, lock: &str, state: &str) -> String {
+    let describe = async || oarlock.run(&["lock", "why", lock]);
     wait_for_value(describe, |shown| shown.out.contains(state)).await.out
 }
 
-/// Checks that the lock of a dead holder is free after its delay, and that the end of the delay is shown as a near date.
-async fn assert_delay_is_kept(cluster: &Cluster) {
-    let oarlock = Oarlock::new(&cluster.endpoints());
+/// Takes a lock with this delay, and kills its holder.
+async fn abandon(oarlock: &Oarlock, lock: &str, delay: &str) {
     let mut holder =
-        oarlock.start(&mut oarlock.command(&["lock", "job", "--ttl", "2s", "--lock-delay", "3s"]));
-    wait_for_state(&oarlock, "holds").await;
+        oarlock.start(&mut oarlock.command(&["lock", lock, "--ttl", "2s", "--lock-delay", delay]));
+    wait_for_state(oarlock, lock, "holds").await;
     holder.kill().expect("it runs");
     holder.wait().expect("it is killed");
+}
+
+/// Checks that the lock of a dead holder is free after its delay, and that the end of a delay is shown as a near date.
+async fn assert_delay_is_kept(cluster: &Cluster) {
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    abandon(&oarlock, "shown", "1h").await;
+    abandon(&oarlock, "job", "3s").await;
     let killed = Instant::now();
-    let withheld = wait_for_state(&oarlock, "lock delay").await;
-    assert!(!withheld.contains("month") && !withheld.contains("year"), "{withheld}");
-    oarlock.text(&["lock", "job", "--wait", "30s", "--", "true"]);
+    oarlock.text(&["lock", "job", "--wait", &format!("{}s", PATIENCE.as_secs()), "--", "true"]);
     assert!(killed.elapsed() >= Duration::from_secs(3));
+
+    let withheld = wait_for_state(&oarlock, "shown", "lock delay").await;
+    assert!(!withheld.contains("month") && !withheld.contains("year"), "{withheld}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -133,15 +141,14 @@ async fn the_pause_after_a_failover_ends_although_the_leader_changes() {
     sites.kill("a");
     let oarlock = sites.oarlock("b");
     sites.wait_for_status("b", |status| status["has_leader"] == false).await;
-    oarlock.text(&["site", "failover", "b", "--yes", "--pause", "6s"]);
-    let begun = Instant::now();
+    make_site_lead(&oarlock, &["site", "failover", "b", "--yes", "--pause", "6s"]).await;
+    let mut polling = Polling::start();
     for turn in 0.. {
         if oarlock.json(&["site", "status"])["paused"] == false {
             return;
         }
-        assert!(begun.elapsed() < Duration::from_secs(30), "the pause goes on");
         oarlock.run(&["move-leader", sites.members("b")[turn % 2].name()]);
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        tokio::time::sleep(Duration::from_secs(1) + polling.next_pause(|| "the pause goes on".into())).await;
     }
 }
 

@@ -3,6 +3,7 @@
 use super::{
     acknowledge_before, assert_answers, assert_is_refused, assert_stops, copy_directory, replace_directory,
 };
+use crate::sites::make_site_lead;
 use oarlock_test_cluster::TwoSites;
 use std::path::PathBuf;
 
@@ -38,7 +39,7 @@ async fn assert_b_replaces_a(sites: &mut TwoSites, because: &str) {
     for member in sites.members("a") {
         assert_stops(member, because).await;
     }
-    sites.oarlock("b").retry(&["site", "failover", "b", "--yes", "--pause", "0"]).await;
+    make_site_lead(&sites.oarlock("b"), &["site", "failover", "b", "--yes", "--pause", "0"]).await;
     for member in sites.members("b") {
         assert_answers(member, "acknowledged").await;
     }

@@ -1,6 +1,7 @@
 //! Tests of the commands that read an archive, on copies that lack files or have damaged ones.
 
 use super::*;
+use oarlock_test_cluster::{PATIENCE, wait_for_value};
 
 fn copy_into(dir: &Path, files: &[PathBuf]) -> String {
     std::fs::create_dir_all(dir).expect("created");
@@ -81,10 +82,8 @@ async fn a_restore_at_a_relative_time_names_the_moment_for_the_other_members() {
         archive.oarlock.run(&[&["snapshot", "restore"], source, &flags].concat())
     };
     // The time must lie after the archive's beginning, and before its end.
-    let relative = || restore("a", &[&archive.dir, "--at", "2s ago"]);
-    let deadline = Instant::now() + PATIENCE;
-    let mut attempts = std::iter::repeat_with(relative);
-    let first = attempts.find(|output| output.code == 0 || Instant::now() > deadline).expect("it is endless");
+    let relative = async || restore("a", &[&archive.dir, "--at", "2s ago"]);
+    let first = wait_for_value(relative, |output| output.code == 0).await;
     let word_after = |output: &CommandOutput, text: &str| {
         let rest = output.err.split_once(text).unwrap_or_else(|| panic!("{text}: {output:?}")).1;
         rest.split([',', ';']).next().expect("a word").to_owned()

@@ -2,6 +2,7 @@
 
 use super::{advised, rejoin, start_with_key};
 use crate::accidents::{acknowledge_before, assert_answers, at, copy_directory, replace_directory};
+use crate::logs::final_log;
 use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, TestProxy, eventually, free_ports};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -90,7 +91,10 @@ async fn assert_survives_calls_to(port: impl FnOnce(&Cluster) -> u16) {
     names[2].point_to(cluster.members[2].options.peer_port);
     for member in &cluster.members {
         assert_answers(member, "meanwhile").await;
-        assert!(!member.log().contains("waits, because"), "{}", member.log());
+    }
+    for member in &mut cluster.members {
+        let log = final_log(member).await;
+        assert!(!log.contains("waits, because"), "{log}");
     }
 }
 
@@ -108,11 +112,12 @@ async fn stale_dns_that_leads_to_another_member_stops_nobody() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stale_dns_that_leads_to_an_empty_cluster_stops_nobody() {
-    let other = Cluster::start(1, &[]).await;
-    let stranger = &other.members[0];
+    let mut other = Cluster::start(1, &[]).await;
+    let stranger = &mut other.members[0];
     assert_survives_calls_to(|_| stranger.options.peer_port).await;
-    assert!(!stranger.log().contains("conflict with another process"), "{}", stranger.log());
     at(stranger).retry(&["put", "/k", "other"]).await;
+    let log = final_log(stranger).await;
+    assert!(!log.contains("conflict with another process"), "{log}");
 }
 
 /// Starts n3 on an old directory, while it cannot reach the addresses that it has stored for the others.
@@ -181,6 +186,7 @@ async fn a_lone_member_records_its_address_unless_the_recorded_one_works() {
     let proxy = TestProxy::start(port).await;
     at(&cluster.members[0]).retry(&["member", "update", "n1", "--peer-urls", &proxy.url]).await;
     restart_and_serve(&mut cluster.members[0]).await;
+    // No event shows that the member has decided to keep the address.
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(cluster.list_members(0).await[0].peer_urls, [proxy.url.as_str()]);
 }

@@ -12,12 +12,12 @@ mod undo;
 mod upgrade;
 
 use futures::FutureExt;
-use oarlock_test_cluster::{Cluster, MemberProcess, PATIENCE, free_ports};
+use oarlock_test_cluster::{Cluster, MemberProcess, PATIENCE, Polling, free_ports};
 use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use zookeeper_client::{
     Acls, Client, Connector, CreateMode, CreateOptions, Error, SessionInfo, StateWatcher,
 };
@@ -52,11 +52,11 @@ async fn start(mut cluster: Cluster) -> Cluster {
 
 /// Connects, and tries again while the member gives no answer.
 async fn connect_with(connector: Connector, member: &MemberProcess) -> Result<Client, Error> {
-    let deadline = Instant::now() + PATIENCE * 2;
+    let mut polling = Polling::start();
     loop {
         match connector.clone().with_fail_eagerly().connect(address(member)).await {
-            Err(error) if error != Error::SessionExpired && Instant::now() < deadline => {
-                sleep(Duration::from_millis(100)).await;
+            Err(error) if error != Error::SessionExpired => {
+                sleep(polling.next_pause(|| format!("{error}: {}", member.last_words()))).await;
             }
             result => return result,
         }

@@ -4,7 +4,7 @@ use super::{
     ConnectionObserver, EPHEMERAL, PERSISTENT, assert_closes_connections, assert_expired, connect,
     connect_with, listen_flag, start,
 };
-use crate::sites::{TIMELINE_ONE, has_begun};
+use crate::sites::{TIMELINE_ONE, has_begun, make_site_lead};
 use oarlock_test_cluster::{Cluster, PATIENCE, TwoSites};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -41,7 +41,7 @@ async fn a_switchover_keeps_connections_sessions_and_watches() {
         for (_, client, path) in &clients {
             watches.push(client.get_and_watch_data(path).await.expect("it exists"));
         }
-        sites.oarlock("a").retry(&["site", "switchover", site]).await;
+        make_site_lead(&sites.oarlock("a"), &["site", "switchover", site]).await;
         assert_eq!(sites.wait_until_whole().await["leading"], site);
         for ((connection, client, path), (_, before, watch)) in clients.iter_mut().zip(watches) {
             let after =
@@ -74,7 +74,7 @@ async fn a_failover_ends_all_sessions_and_no_lock_gets_two_holders() {
     lost.pause();
     let at_b = sites.oarlock("b");
     let ordered = Instant::now();
-    at_b.retry(&["site", "failover", "b"]).await;
+    make_site_lead(&at_b, &["site", "failover", "b"]).await;
     sites.wait_for_status("b", has_begun(1)).await;
     // No session expires during the pause, so the failover itself has ended them.
     assert_eq!(at_b.retry(&["--output", "json", "session", "ls"]).await, "");

@@ -2,12 +2,10 @@
 
 use super::{ConnectionObserver, EPHEMERAL, PERSISTENT, connect, listen_flag, start};
 use crate::system::{has_mounts, on_disk};
-use oarlock_test_cluster::{Cluster, Oarlock, PATIENCE, wait_for_line};
+use oarlock_test_cluster::{Cluster, Oarlock, wait_for_line, wait_for_value};
 use rand::RngCore;
 use std::fs::File;
 use std::process::Stdio;
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
 use zookeeper_client::{Client, Error};
 
 /// ZooKeeper's code for a system error.
@@ -106,12 +104,8 @@ async fn session_outlasts_lack_of_space(cluster: &Cluster) {
         client.delete(&format!("/large/{number}"), None).await.expect("deletions need no space");
     }
     Oarlock::new(&cluster.endpoints()).text(&["compact"]);
-    let deadline = Instant::now() + PATIENCE;
-    while let Err(error) = client.create("/after", b"", &PERSISTENT).await {
-        assert_eq!(error, SYSTEM_ERROR);
-        assert!(Instant::now() < deadline, "no space is freed: {}", member.last_words());
-        sleep(Duration::from_millis(100)).await;
-    }
+    let create = async || client.create("/after", b"", &PERSISTENT).await.map(drop);
+    assert_eq!(wait_for_value(create, |result| *result != Err(SYSTEM_ERROR)).await, Ok(()));
     assert_eq!(client.check_stat("/alive").await, Ok(Some(alive)));
     connection.assert_never_lost();
 }
