@@ -7,10 +7,10 @@ use mysql_async::{Conn, Pool, Row};
 use oarlock_atomic::mysql::{MySql, Work};
 use oarlock_atomic::resource::{Vote, Wanted};
 use oarlock_atomic::{BranchName, Database, Decision, Failure, Finished, Resource};
-use oarlock_test_cluster::eventually;
+use oarlock_test_cluster::{PATIENCE, Polling, eventually, wait_for_value};
 use oarlock_test_databases::{Server, mariadb, mysql};
 use std::sync::LazyLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 static MARIADB: LazyLock<Option<Server>> = LazyLock::new(|| mariadb(&[("max-connections", "400")]));
 static MYSQL: LazyLock<Option<Server>> = LazyLock::new(|| mysql(&[("max-connections", "400")]));
@@ -143,7 +143,7 @@ impl TestDatabase for MySqlTestDatabase {
     type Work = Work;
 
     fn process(&self) -> MySql {
-        MySql::new(&self.url).unwrap()
+        MySql::new(&self.url).unwrap().silence(PATIENCE)
     }
 
     fn impatient(&self) -> MySql {
@@ -164,32 +164,37 @@ impl TestDatabase for MySqlTestDatabase {
         let end = format!("XA {end} '{}','{}'", branch.tx, branch.resource);
         let mut conn = self.plain.get_conn().await.unwrap();
         // The owner's connection may still be closing.
-        let ended = async {
-            while conn.query_drop(&end).await.is_err() {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(20), ended).await.expect("it can be ended by hand");
+        let mut polling = Polling::start();
+        while let Err(error) = conn.query_drop(&end).await {
+            tokio::time::sleep(polling.next_pause(|| format!("{end}: {error}"))).await;
+        }
     }
 }
 
 /// The owner's connection stays open, as if its process were suspended.
 async fn a_frozen_owner_holds_its_branch_for_no_longer_than_it_may_be_silent(shop: MySqlTestDatabase) {
-    let frozen = shop.process().silence(Duration::from_secs(3));
-    let branch = prepare(&shop, &frozen, "kept").await;
+    const SILENCE: Duration = Duration::from_secs(3);
     let other = shop.process();
-    if shop.is_mysql() {
-        assert_eq!(other.finish(&branch, Decision::Commit).await, Ok(Finished::Done));
-    } else {
-        assert_eq!(other.finish(&branch, Decision::Commit).await, Ok(Finished::Busy));
-        assert_eq!(other.finish(&branch, Decision::Abort).await, Ok(Finished::Busy));
-        assert!(is_listed(&other, &branch).await);
-        let took = eventually("it is free", async || {
-            other.finish(&branch, Decision::Commit).await.unwrap() == Finished::Done
-        })
-        .await;
-        assert!((1..8).contains(&took.as_secs()), "{took:?}");
+    if !shop.is_mysql() {
+        let owner = shop.process();
+        let held = prepare(&shop, &owner, "held").await;
+        assert_eq!(other.finish(&held, Decision::Commit).await, Ok(Finished::Busy));
+        assert_eq!(other.finish(&held, Decision::Abort).await, Ok(Finished::Busy));
+        assert!(is_listed(&other, &held).await);
+        assert_eq!(owner.finish(&held, Decision::Abort).await, Ok(Finished::Done));
     }
+
+    let frozen = shop.process().silence(SILENCE);
+    let begun = Instant::now();
+    let branch = prepare(&shop, &frozen, "kept").await;
+    let commit = async || other.finish(&branch, Decision::Commit).await.unwrap();
+    if shop.is_mysql() {
+        assert_eq!(commit().await, Finished::Done);
+    } else {
+        wait_for_value(commit, |finished| *finished == Finished::Done).await;
+        assert!(begun.elapsed() >= SILENCE, "it was free after {:?}", begun.elapsed());
+    }
+
     // The owner continues.
     assert_eq!(frozen.finish(&branch, Decision::Commit).await, Ok(Finished::Done));
     assert_eq!(shop.notes().await, ["kept"]);

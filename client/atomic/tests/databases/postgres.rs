@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use oarlock_atomic::postgres::{Postgres, Work};
 use oarlock_atomic::resource::Vote;
 use oarlock_atomic::{BranchName, Database, Decision, Failure, Finished, Resource};
-use oarlock_test_cluster::eventually;
+use oarlock_test_cluster::{PATIENCE, eventually};
 use oarlock_test_databases::{Server, postgres};
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -83,7 +83,7 @@ impl TestDatabase for PostgresTestDatabase {
     type Work = Work;
 
     fn process(&self) -> Postgres {
-        Postgres::new(&self.process_url).unwrap()
+        Postgres::new(&self.process_url).unwrap().silence(PATIENCE)
     }
 
     fn impatient(&self) -> Postgres {

@@ -4,7 +4,7 @@ use crate::test_database::{RESULT, TestDatabase, is_listed, new_transaction, pre
 use futures::future::join_all;
 use oarlock_atomic::resource::{Vote, Wanted};
 use oarlock_atomic::{Database, Decision, Domain, Evidence, Failure, Finished, Resource};
-use oarlock_test_cluster::eventually;
+use oarlock_test_cluster::{PATIENCE, eventually, finished};
 use std::time::{Duration, SystemTime};
 
 pub async fn a_prepared_branch_is_listed_until_it_is_finished<S: TestDatabase>(test_database: S) {
@@ -14,7 +14,7 @@ pub async fn a_prepared_branch_is_listed_until_it_is_finished<S: TestDatabase>(t
     let listed = test_database.process().prepared(first.tx.domain).await.unwrap();
     assert_eq!(listed.iter().map(|branch| &branch.name).collect::<Vec<_>>(), [&first]);
     let age = listed[0].since.map(|since| SystemTime::now().duration_since(since).unwrap_or_default());
-    assert!(age.unwrap_or_default() < Duration::from_secs(60), "{age:?}");
+    assert!(age.unwrap_or_default() < PATIENCE, "{age:?}");
     assert!(owner.prepared(Domain(1)).await.unwrap().is_empty());
 
     let never = new_transaction().branch("bank-1");
@@ -47,7 +47,7 @@ pub async fn a_branch_is_committed_twice<S: TestDatabase>(test_database: S) {
     assert_eq!(receipts.len(), 1);
     assert_eq!((&receipts[0].id, &receipts[0].result), (&branch.to_string(), &RESULT));
     let off = SystemTime::now().duration_since(receipts[0].at).unwrap_or_default();
-    assert!(off < Duration::from_secs(60), "the receipt is {off:?} old");
+    assert!(off < PATIENCE, "the receipt is {off:?} old");
 }
 
 pub async fn a_branch_is_aborted_twice<S: TestDatabase>(test_database: S) {
@@ -247,7 +247,7 @@ pub async fn the_table_is_created_by_several_while_branches_are_prepared<S: Test
     let branch = prepare(&test_database, &owner, "kept").await;
     let others: Vec<S::Database> = (0..4).map(|_| test_database.process()).collect();
     let created = join_all(others.iter().map(Resource::init));
-    let created = tokio::time::timeout(Duration::from_secs(10), created).await.expect("it waits for no lock");
+    let created = finished("it waits for no lock", created).await;
     assert!(created.iter().all(Result::is_ok), "{created:?}");
     assert_eq!(owner.finish(&branch, Decision::Commit).await, Ok(Finished::Done));
 }

@@ -6,6 +6,7 @@ use futures::future::join_all;
 use oarlock_atomic::resource::Wanted;
 use oarlock_atomic::sqlite::{Sqlite, Statements};
 use oarlock_atomic::{Decision, Failure, Finished, Follower, Participant, Resource, connect};
+use oarlock_test_cluster::PATIENCE;
 use rusqlite::{Connection, params};
 use tempfile::TempDir;
 
@@ -80,7 +81,7 @@ async fn its_receipts_are_read_and_purged_as_others_are() {
     ids.sort_unstable();
     let page = async |wanted| {
         let page = Resource::receipts(&cache, wanted).await.unwrap();
-        assert!(page.iter().all(|receipt| receipt.at.elapsed().unwrap_or_default().as_secs() < 60));
+        assert!(page.iter().all(|receipt| receipt.at.elapsed().unwrap_or_default() < PATIENCE));
         page.into_iter().map(|receipt| receipt.id).collect::<Vec<_>>()
     };
     assert_eq!(page(Wanted::After { id: String::new(), limit: 2 }).await, ids[..2]);

@@ -11,7 +11,8 @@ pub trait TestDatabase: Send + Sync {
     type Database: Database<Work = Self::Work> + Clone;
     type Work: Vote + Clone + 'static;
 
-    /// Creates a participant as another process has it, with its own connections.
+    /// Creates a participant as another process has it, with its own connections. Its owners may be idle for as
+    /// long as a test waits.
     fn process(&self) -> Self::Database;
 
     /// Creates a participant whose owners may be idle for at most one second. Otherwise like

@@ -6,6 +6,7 @@ use mysql_async::prelude::Queryable;
 use oarlock_atomic::Failure;
 use oarlock_atomic::inbox::{Delivery, Identity, Inbox, Source};
 use oarlock_atomic::local::LocalTransaction;
+use oarlock_test_cluster::{finished, stays_pending};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -177,13 +178,13 @@ async fn a_second_worker_waits_for_the_first_and_finds_its_receipt() {
         let first = first.begin(one.transaction().await.unwrap()).await.unwrap().expect("nobody has done it");
         let waiting = second.begin(two.transaction().await.unwrap());
         tokio::pin!(waiting);
-        assert!(tokio::time::timeout(Duration::from_millis(300), &mut waiting).await.is_err(), "it waits");
+        assert!(stays_pending(Duration::from_millis(300), &mut waiting).await, "it waits");
         if is_committed {
             first.commit().await.unwrap();
         } else {
             drop(first);
         }
-        let second = tokio::time::timeout(Duration::from_secs(30), waiting).await.expect("the row is free");
+        let second = finished("the row is free", waiting).await;
         assert_eq!(second.unwrap().is_none(), is_committed);
         assert_eq!(fake.fates(), if is_committed { vec!["acknowledged"; 2] } else { vec![] });
     }

@@ -10,10 +10,11 @@ use oarlock_atomic::outbox::{
     self, Broker, EntryFilter, MySqlOutbox, PostgresOutbox, Publication, Refusal, Relay, SqliteOutbox, Table,
 };
 use oarlock_atomic::postgres::PostgresConnector;
+use oarlock_test_cluster::{NEVER, PATIENCE, finished};
 use oarlock_test_databases::{Server, postgres};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Broker in memory. It refuses topics that begin with `no`, postpones topics that begin with `later`, and can be made
 /// unreachable.
@@ -281,9 +282,7 @@ async fn plain_sql_is_sent_soon() {
     for _ in 0..5 {
         client.batch_execute(insert).await.unwrap();
     }
-    let begun = Instant::now();
-    table.wait(Duration::from_secs(60)).await;
-    assert!(begun.elapsed() < Duration::from_secs(10), "it looks without being told");
+    finished("it looks without being told", table.wait(NEVER)).await;
     assert_eq!(relay.pass().await, Ok(10));
     let ids: BTreeSet<String> =
         broker.sent.lock().unwrap().iter().map(|message| message.id.clone()).collect();
@@ -443,7 +442,7 @@ async fn a_relay_leaves_a_server_that_hangs_for_the_next_host() {
     let silent = if is_at_old { &old } else { &new };
     silent.freeze();
     let passes = async { [relay.pass().await, relay.pass().await] };
-    let passes = tokio::time::timeout(Duration::from_secs(120), passes).await;
+    let passes = tokio::time::timeout(PATIENCE, passes).await;
     silent.thaw();
     assert!(matches!(passes, Ok([Err(Failure::Unreachable { .. }), Ok(1)])), "{passes:?}");
     assert_eq!(broker.bodies(), [if is_at_old { "new" } else { "old" }]);

@@ -12,6 +12,7 @@ use oarlock_atomic::inbox::{Delivery, Inbox, Source};
 use oarlock_atomic::message::Message;
 use oarlock_atomic::outbox::{self, Broker, PostgresOutbox, Publication, Relay, Table};
 use oarlock_atomic::{Domain, Failure, Follower, TxId};
+use oarlock_test_cluster::{finished, stays_pending, wait_for_value};
 use oarlock_test_databases::{Server, rabbitmq, rabbitmq_4};
 use std::time::Duration;
 
@@ -34,9 +35,9 @@ pub async fn publish(rabbit: &RabbitMq, message: Message) -> Result<(), Failure>
     rabbit.publish(&[&message]).await.pop().unwrap()
 }
 
-/// Returns the next message, or `None` if none arrives within a second.
-async fn next(source: &mut impl Source<Delivery = Received>) -> Option<Received> {
-    tokio::time::timeout(Duration::from_secs(1), source.next()).await.ok().map(Result::unwrap)
+/// Returns whether no message arrives within a second.
+async fn stays_empty(mut source: impl Source<Delivery = Received>) -> bool {
+    stays_pending(Duration::from_secs(1), source.next()).await
 }
 
 async fn bodies_and_headers_arrive_as_they_are(release: Release) {
@@ -106,7 +107,7 @@ async fn a_message_whose_acknowledgement_was_lost_is_recognised(release: Release
     assert!(again.begin(client.transaction().await.unwrap()).await.unwrap().is_none());
     // Dropped, so that the messages that this inbox has not acknowledged go to the next one.
     drop(inbox);
-    assert!(next(&mut rabbit.consume(&queue)).await.is_none(), "it is acknowledged");
+    assert!(stays_empty(rabbit.consume(&queue)).await, "it is acknowledged");
 }
 
 async fn consumers_and_messages_outlive_a_killed_broker(release: Release) {
@@ -122,9 +123,10 @@ async fn consumers_and_messages_outlive_a_killed_broker(release: Release) {
     assert_eq!(again.body(), b"one");
     again.acknowledge().await.unwrap();
     // The first attempts may still use the old connection.
-    while let Err(failure) = publish(&rabbit, Message::new(&queue, "two").id("2")).await {
-        assert!(matches!(failure, Failure::Unreachable { .. }), "{failure}");
-    }
+    let is_settled = |outcome: &Result<(), Failure>| !matches!(outcome, Err(Failure::Unreachable { .. }));
+    wait_for_value(async || publish(&rabbit, Message::new(&queue, "two").id("2")).await, is_settled)
+        .await
+        .unwrap();
     assert_eq!(source.next().await.unwrap().body(), b"two");
 }
 
@@ -138,13 +140,14 @@ async fn a_late_confirmation_is_no_loss(release: Release) {
     server.thaw();
     assert!(matches!(late, Err(Failure::Unreachable { .. })), "{late:?}");
     publish(&rabbit, Message::new(&queue, "").id("7")).await.unwrap();
+    publish(&rabbit, Message::new(&queue, "last").id("8")).await.unwrap();
     let mut source = rabbit.consume(&queue);
     let mut ids = Vec::new();
     loop {
-        // Two messages are certain, however slow the broker is. The late one may be a third.
-        let received =
-            if ids.len() < 2 { Some(source.next().await.unwrap()) } else { next(&mut source).await };
-        let Some(received) = received else { break };
+        let received = source.next().await.unwrap();
+        if received.body() == b"last" {
+            break;
+        }
         ids.push(received.identity());
         received.acknowledge().await.unwrap();
     }
@@ -169,7 +172,7 @@ async fn what_fails_comes_again_and_ends_with_the_dead(release: Release) {
     assert_eq!(letter.header("oarlock-reason"), Some(&b"unreadable"[..]));
     letter.acknowledge().await.unwrap();
     drop((inbox, dead_letters));
-    assert!(next(&mut rabbit.consume(&queue)).await.is_none());
+    assert!(stays_empty(rabbit.consume(&queue)).await);
     nameless(&server, &rabbit, &queue, &dead).await;
 }
 
@@ -182,9 +185,14 @@ async fn nameless(server: &Server, rabbit: &RabbitMq, queue: &str, dead: &str) {
     named.next().await.unwrap().acknowledge().await.unwrap();
     drop(named);
     put(server, queue, BasicProperties::default()).await;
-    assert!(next(&mut rabbit.consume(queue).dead_letters(dead)).await.is_none());
+    let mut source = rabbit.consume(queue).dead_letters(dead);
     let mut dead = rabbit.consume(dead).named_by(|_| Some(String::new()));
-    assert_eq!(dead.next().await.unwrap().header("oarlock-reason"), Some(&b"it has no message_id"[..]));
+    // A source sets messages aside only while it is polled.
+    let letter = tokio::select! {
+        received = source.next() => panic!("it was not set aside: {:?}", received.map(drop)),
+        letter = finished("it is set aside", dead.next()) => letter.unwrap(),
+    };
+    assert_eq!(letter.header("oarlock-reason"), Some(&b"it has no message_id"[..]));
 }
 
 async fn an_outbox_waits_for_its_broker_and_reports_what_no_queue_takes(release: Release) {
@@ -193,7 +201,7 @@ async fn an_outbox_waits_for_its_broker_and_reports_what_no_queue_takes(release:
     let (rabbit, queue) = new_queue(&server).await;
     let table = PostgresOutbox::new(config.clone());
     table.init().await.unwrap();
-    let relay = Relay::new(table, rabbit.clone().patience(Duration::from_secs(5))).attempts(1);
+    let relay = Relay::new(table, rabbit.clone()).attempts(1);
     let mut client = connect(&config).await;
     let mut tx = client.transaction().await.unwrap();
     outbox::send(&mut tx, &Message::new(&queue, "one").id("1")).await.unwrap();
@@ -239,13 +247,9 @@ async fn put(server: &Server, queue: &str, properties: BasicProperties) {
 async fn return_often(server: &Server, queue: &str, times: usize) {
     let (_connection, channel) = channel(server).await;
     for _ in 0..times {
-        let taken = loop {
-            // A message that was just returned or published may not be available at once.
-            if let Some(taken) = channel.basic_get(queue.into(), BasicGetOptions::default()).await.unwrap() {
-                break taken;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        };
+        // A message that was just returned or published may not be available at once.
+        let take = async || channel.basic_get(queue.into(), BasicGetOptions::default()).await.unwrap();
+        let taken = wait_for_value(take, Option::is_some).await.unwrap();
         taken.nack(BasicNackOptions { multiple: false, requeue: true }).await.unwrap();
     }
 }
@@ -258,15 +262,13 @@ async fn messages_that_return_too_often_stay(release: Release) {
     if release == Release::Four {
         publish(&rabbit, Message::new(&queue, "").id("0")).await.unwrap();
         return_often(&server, &queue, 21).await;
-        assert!(next(&mut source()).await.is_none(), "RabbitMQ itself removes it");
+        assert!(stays_empty(source()).await, "RabbitMQ itself removes it");
     }
     publish(&rabbit, Message::new(&queue, "body").id("1").header("kind", "k")).await.unwrap();
     for _ in 0..3 {
         // The consumer below returns the message once more: 20 times in all.
         return_often(&server, &queue, 19).await;
-        let received =
-            tokio::time::timeout(Duration::from_secs(30), async { source().next().await.unwrap() });
-        let received = received.await.expect("it is still there");
+        let received = finished("it is still there", async { source().next().await.unwrap() }).await;
         assert_eq!((received.body(), received.header("kind")), (&b"body"[..], Some(&b"k"[..])));
         assert_eq!(received.delivery().routing_key.as_str(), queue);
         assert!(received.delivery().redelivered);
@@ -283,7 +285,7 @@ async fn messages_that_return_too_often_stay(release: Release) {
     }
     source.next().await.unwrap().acknowledge().await.unwrap();
     drop(source);
-    assert!(next(&mut rabbit.consume(&queue)).await.is_none(), "there is one of it");
+    assert!(stays_empty(rabbit.consume(&queue)).await, "there is one of it");
 }
 
 async fn a_dead_letter_is_only_in_its_queue(release: Release) {
@@ -306,7 +308,7 @@ async fn a_dead_letter_is_only_in_its_queue(release: Release) {
     assert_eq!(letter.header("oarlock-expiration"), Some(&b"60000"[..]));
     assert_eq!(letter.header("oarlock-user-id"), Some(&b"guest"[..]));
     letter.acknowledge().await.unwrap();
-    assert!(next(&mut rabbit.consume(&further)).await.is_none(), "it went there once");
+    assert!(stays_empty(rabbit.consume(&further)).await, "it went there once");
 }
 
 async fn a_full_queue_is_no_refusal(release: Release) {
@@ -343,11 +345,15 @@ async fn consumers_go_on_while_the_broker_takes_no_messages(release: Release) {
         connections.push((connection, channel));
     }
     let impatient = rabbit.clone().patience(Duration::from_secs(2));
-    let mut source = impatient.consume(&queue).prefetch(1);
+    let mut source = rabbit.consume(&queue).prefetch(1);
     let first = source.next().await.unwrap();
     let is_blocked = |failure: &Failure| failure.to_string().contains("short of memory or disk");
-    while !is_blocked(&publish(&impatient, Message::new("nowhere", "").id("3")).await.unwrap_err()) {}
+    wait_for_value(
+        async || publish(&impatient, Message::new("nowhere", "").id("3")).await.unwrap_err(),
+        is_blocked,
+    )
+    .await;
     first.acknowledge().await.unwrap();
-    let second = tokio::time::timeout(Duration::from_secs(20), source.next()).await;
-    second.expect("the acknowledgement has arrived").unwrap().acknowledge().await.unwrap();
+    let second = finished("the acknowledgement has arrived", source.next()).await;
+    second.unwrap().acknowledge().await.unwrap();
 }

@@ -8,6 +8,7 @@ use axum::routing::post;
 use oarlock_atomic::Failure;
 use oarlock_atomic::message::Message;
 use oarlock_atomic::outbox::{self, Broker, EntryFilter, Publication, Relay, SqliteOutbox, Table, Webhook};
+use oarlock_test_cluster::wait_for_value;
 use oarlock_tls::Tls;
 use oarlock_tls::listener::{HttpListener, ServerCertificate};
 use std::collections::VecDeque;
@@ -110,9 +111,11 @@ async fn a_program_that_is_away_or_slow_gets_the_message_later() {
     assert!(matches!(&slow, Publication::Postponed { reason } if reason.contains("no answer")), "{slow:?}");
     drop(nobody);
     let messages = vec![Message::new("paid", ""); 40];
-    let away = webhook.offer(&messages.iter().collect::<Vec<_>>()).await;
+    let messages: Vec<&Message> = messages.iter().collect();
     let is_away = |one: &Publication| matches!(one, Publication::Failed(Failure::Unreachable { .. }));
-    assert!(away.len() == 40 && away.iter().all(is_away), "{:?}", away[0]);
+    // A process that another test is starting can keep the closed listener open for a moment.
+    let away = wait_for_value(async || webhook.offer(&messages).await, |all| all.iter().all(is_away)).await;
+    assert_eq!(away.len(), 40);
 }
 
 /// Creates a self-signed certificate for `localhost`. Returns the files of certificate and key.
