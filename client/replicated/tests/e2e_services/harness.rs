@@ -7,12 +7,15 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use oarlock_client::{Client, ClientBuilder, Session, Tls};
 use oarlock_replicated::shim::{Running, Shim};
-use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, PATIENCE, eventually};
+use oarlock_test_cluster::{
+    Cluster, DEFAULT_ELECTIONS, MemberProcess, NEVER, PATIENCE, eventually, wait_for_value,
+};
 use std::ffi::OsStr;
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Stdio, id};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -29,6 +32,8 @@ pub struct ServerCluster {
     /// Endpoints of the members.
     pub urls: Vec<String>,
     servers: Cluster,
+    /// Sessions that [`crash`](Self::crash) ends.
+    sessions: Mutex<Vec<Session>>,
 }
 
 /// Creates the command for a program that the test starts. The kernel ends the program with the test.
@@ -88,6 +93,7 @@ impl ServerCluster {
     async fn start_with(members: usize, client: ClientBuilder, flags: &[&str]) -> Self {
         let mut flags = flags.to_vec();
         flags.extend(SEGMENT_FLAG);
+        flags.push("--bcrypt-cost=4");
         let mut servers = Cluster::prepare(members, &flags);
         for member in &mut servers.members {
             launch(member);
@@ -97,7 +103,7 @@ impl ServerCluster {
 
         let urls = servers.endpoints();
         let client = client.discover(false).deadline(PATIENCE).connect_lazy(&urls).expect("URLs");
-        Self { client, urls, servers }
+        Self { client, urls, servers, sessions: Mutex::default() }
     }
 
     /// Adds the site `b` with one member, and waits until it has caught up.
@@ -123,10 +129,30 @@ impl ServerCluster {
         self.servers.leader().await
     }
 
-    /// Opens a session that expires soon after its process has ended.
+    /// Opens a session that no stall of the machine ends.
     pub async fn session(&self) -> Session {
+        let session = self.open_session(NEVER).await;
+        self.sessions.lock().expect("no test panics here").push(session.clone());
+        session
+    }
+
+    /// Opens a session that expires soon after it is dropped, for a test of that expiry.
+    pub async fn expiring_session(&self) -> Session {
+        self.open_session(Duration::from_secs(5)).await
+    }
+
+    async fn open_session(&self, timeout: Duration) -> Session {
         let client = Client::connect(&self.urls).await.expect("it serves");
-        client.session().timeout(Duration::from_secs(2)).open().await.expect("it has a leader")
+        client.session().timeout(timeout).open().await.expect("it has a leader")
+    }
+
+    /// Ends the only running replica without a handover, and then ends all sessions, as their expiry would.
+    pub async fn crash(&self, replica: oarlock_replicated::service::Running) {
+        drop(replica);
+        let sessions = std::mem::take(&mut *self.sessions.lock().expect("no test panics here"));
+        for session in sessions {
+            session.close().await.expect("the cluster serves");
+        }
     }
 
     /// Starts a shim in this process.
@@ -145,6 +171,13 @@ pub struct CallResponse {
     /// Value of the header `oarlock-shim`, if the response comes from the shim itself.
     pub said: Option<String>,
     pub body: String,
+}
+
+impl CallResponse {
+    /// Returns whether the caller need not send the call again.
+    pub fn is_final(&self) -> bool {
+        self.said.as_deref() != Some("again")
+    }
 }
 
 /// Creates an HTTP client.
@@ -185,6 +218,11 @@ pub async fn pay(to: SocketAddr, key: &str, body: &str) -> CallResponse {
     send(request(to, Method::POST, "/pay", &[("idempotency-key", key)], body))
         .await
         .expect("the shim answers")
+}
+
+/// Repeats [`pay`] while the shim asks for that, and returns the final response.
+pub async fn pay_until_final(to: SocketAddr, key: &str, body: &str) -> CallResponse {
+    wait_for_value(async || pay(to, key, body).await, CallResponse::is_final).await
 }
 
 /// Server that responds to each connection with the next of these texts, unchanged, and closes it.

@@ -1,10 +1,10 @@
 //! Test of `oarlock work`, which lists requests and calls that wait for an operator. They continue after they are
 //! settled.
 
-use crate::harness::{CallResponse, CannedServer, ServerCluster, own_address, pay, program, request, send};
-use http::Method;
+use crate::harness::{CannedServer, ServerCluster, own_address, pay, program};
+use crate::replicas::client::HttpClient;
 use oarlock_replicated::{Backend, Ctx, Failed, Request, Result, Service};
-use oarlock_test_cluster::{binary, eventually};
+use oarlock_test_cluster::{PATIENCE, binary, eventually};
 use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use std::time::Duration;
 /// Runs the command. Returns the lines that it has printed, and its exit code.
 async fn oarlock(path: &Path, cluster: &ServerCluster, arguments: &[&str]) -> (i32, Vec<Value>) {
     let mut command = program(path);
+    command.arg(format!("--timeout={}s", PATIENCE.as_secs()));
     command.args(["-o", "json", "work"]).args(arguments);
     let ran = command.env("OARLOCK_ENDPOINTS", cluster.urls.join(",")).output().await.expect("it is built");
     let lines = String::from_utf8_lossy(&ran.stdout).lines().map(serde_json::from_str).collect();
@@ -45,13 +46,9 @@ async fn what_waits_for_somebody_is_listed_and_settled() {
     let shop = shop.patience(Duration::from_secs(1)).listen(own_address().to_string());
     let shop = shop.start().await.expect("it can start");
 
-    let ask = async |key: &str, body: &str| -> CallResponse {
-        let headers = [("idempotency-key", "1")];
-        let path = format!("/buy/{key}");
-        send(request(shop.address(), Method::POST, &path, &headers, body)).await.expect("it listens")
-    };
-    assert_eq!(ask("anna", "\"a book\"").await.status, 202);
-    assert_eq!(ask("berta", "\"nothing\"").await.status, 202);
+    let client = HttpClient::new();
+    client.accepted(shop.address(), "/buy/anna", "1", "\"a book\"", "is stored").await;
+    client.accepted(shop.address(), "/buy/berta", "1", "\"nothing\"", "is stored").await;
     assert_eq!(pay(shim.address(), "order 7", "5.00").await.said.as_deref(), Some("unknown"));
 
     let listed = async || oarlock(&path, &cluster, &[]).await;
@@ -87,13 +84,11 @@ async fn what_waits_for_somebody_is_listed_and_settled() {
     assert_eq!(oarlock(&path, &cluster, &["end", "call/bank/keys/1", "--error", "x"]).await.0, 2);
 
     assert_eq!(pay(shim.address(), "order 7", "5.00").await.body, "payment 7");
-    eventually("the order goes on with what was found out", async || {
-        ask("anna", "\"a book\"").await.status == 200
-    })
-    .await;
-    assert_eq!(ask("anna", "\"a book\"").await.body, "\"payment 7\"");
-    let told = ask("berta", "\"nothing\"").await;
-    assert_eq!((told.status.as_u16(), &*told.body), (404, r#"{"error":"no such article"}"#));
+    let replicas = [shop.address()];
+    let anna = client.reply(&replicas, "/buy/anna", "1", "\"a book\"").await;
+    assert_eq!(anna, (200, "\"payment 7\"".to_owned()), "the order goes on with what was found out");
+    let berta = client.reply(&replicas, "/buy/berta", "1", "\"nothing\"").await;
+    assert_eq!(berta, (404, r#"{"error":"no such article"}"#.to_owned()));
     assert_eq!(listed().await, (0, Vec::new()), "nothing is left");
 }
 
@@ -107,9 +102,7 @@ async fn services_and_shims_with_a_root_of_their_own_are_listed_and_settled() {
     let shop = Service::new(&cluster.session().await, "shop").root("/team/shop").handler("buy", buy);
     let shop = shop.patience(Duration::from_secs(1)).listen(own_address().to_string());
     let shop = shop.start().await.expect("it can start");
-    let order =
-        request(shop.address(), Method::POST, "/buy/anna", &[("idempotency-key", "1")], "\"nothing\"");
-    assert_eq!(send(order).await.expect("it listens").status, 202);
+    HttpClient::new().accepted(shop.address(), "/buy/anna", "1", "\"nothing\"", "is stored").await;
     assert_eq!(pay(shim.address(), "7", "5.00").await.said.as_deref(), Some("unknown"));
 
     let roots = ["--service-root", "shop=/team/shop", "--shim-root", "bank=/team/bank"];

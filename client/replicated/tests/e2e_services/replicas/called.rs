@@ -11,9 +11,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{any, post};
 use http::Method;
 use oarlock_replicated::{Backend, Ctx, Failed, Request as Call, Result, Service};
-use oarlock_test_cluster::eventually;
+use oarlock_test_cluster::{NEVER, eventually};
 use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -25,14 +24,15 @@ use tokio::sync::watch;
 struct Payments {
     /// Number of each payment, by the call's key. `None` while the payment is being made.
     made: Arc<Mutex<HashMap<String, Option<usize>>>>,
-    /// Statuses of the refused copies.
-    refused: Arc<Mutex<Vec<u16>>>,
-    takes: Duration,
+    /// Number of refused copies.
+    refused: watch::Sender<usize>,
+    /// Number of refused copies with which a payment ends.
+    refusals: usize,
 }
 
 impl Payments {
-    async fn open(takes: Duration) -> (Self, String) {
-        let payments = Self { takes, ..Self::default() };
+    async fn open(refusals: usize) -> (Self, String) {
+        let payments = Self { refusals, ..Self::default() };
         let routes = Router::new().route("/pay", post(pay)).with_state(payments.clone());
         (payments, serve(routes).await)
     }
@@ -49,9 +49,8 @@ async fn pay(State(payments): State<Payments>, headers: HeaderMap) -> Response {
         match made.get(&key) {
             Some(Some(number)) => return format!("payment {number}").into_response(),
             Some(None) => {
-                let mut refused = payments.refused.lock().expect("whole");
-                let status = [409, 425, 429, 503][refused.len() % 4];
-                refused.push(status);
+                let status = [409, 425, 429, 503][*payments.refused.borrow() % 4];
+                payments.refused.send_modify(|refused| *refused += 1);
                 return StatusCode::from_u16(status).expect("a status").into_response();
             }
             None => drop(made.insert(key.clone(), None)),
@@ -59,7 +58,12 @@ async fn pay(State(payments): State<Payments>, headers: HeaderMap) -> Response {
     }
     // The payment continues even if its caller has disconnected.
     let paid = tokio::spawn(async move {
-        tokio::time::sleep(payments.takes).await;
+        payments
+            .refused
+            .subscribe()
+            .wait_for(|refused| *refused >= payments.refusals)
+            .await
+            .expect("it lives");
         let mut made = payments.made.lock().expect("whole");
         let number = made.len();
         made.insert(key, Some(number));
@@ -89,12 +93,12 @@ async fn shop(cluster: &ServerCluster, bank: Backend) -> oarlock_replicated::ser
 #[ignore = "takes long"]
 async fn not_now_is_no_answer_to_a_repeated_call() {
     let cluster = ServerCluster::start().await;
-    let (payments, url) = Payments::open(Duration::from_secs(2)).await;
+    // Each of the four statuses is seen before the payment ends.
+    let (payments, url) = Payments::open(4).await;
     let shop = shop(&cluster, Backend::idempotent(url).patience(Duration::from_millis(200))).await;
     let reply = HttpClient::new().reply(&[shop.address()], "/buy/anna", "1", "").await;
     assert_eq!(reply, (200, r#"[200,"payment 1"]"#.to_owned()));
-    let refused = payments.refused.lock().expect("whole").clone();
-    assert!(payments.count() == 1 && refused.len() >= 4, "{refused:?}");
+    assert_eq!(payments.count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -116,18 +120,18 @@ async fn not_now_is_no_answer_to_a_first_attempt() {
 #[ignore = "takes long"]
 async fn whoever_takes_over_waits_for_the_payment_that_is_under_way() {
     let cluster = ServerCluster::start().await;
-    let (payments, url) = Payments::open(Duration::from_secs(8)).await;
+    let (payments, url) = Payments::open(1).await;
     let first = shop(&cluster, Backend::idempotent(&url)).await;
     let at = first.address();
     let client =
         tokio::spawn(async move { HttpClient::new().ask(Method::POST, at, "/buy/anna", "1", "").await });
     eventually("the bank is asked", async || payments.count() == 1).await;
-    drop(first);
+    cluster.crash(first).await;
     client.abort();
     let second = shop(&cluster, Backend::idempotent(url)).await;
     let reply = HttpClient::new().reply(&[second.address()], "/buy/anna", "1", "").await;
     assert_eq!(reply, (200, r#"[200,"payment 1"]"#.to_owned()));
-    assert!(payments.count() == 1 && !payments.refused.lock().expect("whole").is_empty());
+    assert_eq!(payments.count(), 1);
 }
 
 /// Responds as a different service for each path.
@@ -180,6 +184,7 @@ async fn programs_are_given_whatever_services_answer() {
                 HttpClient::new().reply(&[shop.address()], "/buy/anna", &id, &format!("{path:?}")).await;
             assert_eq!(reply, (200, format!("{{{wanted}}}")));
         }
+        cluster.crash(shop).await;
     }
 }
 
@@ -201,30 +206,25 @@ async fn header_names_can_begin_with_capitals() {
 #[ignore = "takes long"]
 async fn a_wrong_word_in_the_settings_costs_no_order() {
     let cluster = ServerCluster::start().await;
-    let (payments, bank) = Payments::open(Duration::ZERO).await;
+    let (payments, bank) = Payments::open(0).await;
     let (url, _) = program(|ProgramQuestion { request, responses, .. }| match responses.first() {
         Some(response) => format!(r#"{{"reply": {response}}}"#),
         None => format!(r#"{{"calls": [{{"backend": "bank", "method": "POST", "path": {request}}}]}}"#),
     })
     .await;
     let (client, reports) = (HttpClient::new(), Reports::default());
-    let ask = async |at: SocketAddr, key: &str, path: &str| {
-        client.ask(Method::POST, at, &format!("/buy/{key}"), "1", path).await.expect("it listens")
-    };
-    let short = |shop: Service| shop.patience(Duration::from_secs(8));
+    let short = |shop: Service| shop.patience(Duration::from_millis(500));
     let wrong =
         start(&cluster, &url, &reports, |shop| short(shop).backend("Bank", Backend::plain(&bank))).await;
-    let (status, said) = ask(wrong.address(), "anna", r#""/pay""#).await;
-    assert!(status == 202 && said.contains("no backend of that name"), "{status} {said}");
+    client.accepted(wrong.address(), "/buy/anna", "1", r#""/pay""#, "no backend of that name").await;
     assert!(reports.have("no backend of that name"), "{reports:?}");
-    drop(wrong);
+    cluster.crash(wrong).await;
     let right =
         start(&cluster, &url, &reports, |shop| short(shop).backend("bank", Backend::plain(&bank))).await;
     let (status, said) = client.reply(&[right.address()], "/buy/anna", "1", r#""/pay""#).await;
     assert!(status == 200 && said.contains("payment 1") && payments.count() == 1, "{status} {said}");
     // An invalid path is a mistake in the program, which can be corrected.
-    let (status, said) = ask(right.address(), "berta", r#""pay""#).await;
-    assert!(status == 202 && said.contains("slash"), "{status} {said}");
+    client.accepted(right.address(), "/buy/berta", "1", r#""pay""#, "slash").await;
     assert!(reports.have("slash"), "{reports:?}");
 }
 
@@ -232,8 +232,8 @@ async fn a_wrong_word_in_the_settings_costs_no_order() {
 #[ignore = "takes long"]
 async fn a_shim_that_is_not_there_is_noticed_before_anything_is_paid_twice() {
     let cluster = ServerCluster::start().await;
-    // This service executes each copy of a call, and takes some time.
-    let bank = super::bank::Bank::open(false, Duration::from_secs(3)).await;
+    // This service executes each copy of a call, and never responds.
+    let bank = super::bank::Bank::open(false, NEVER).await;
     let (url, _) = program(|ProgramQuestion { responses, .. }| match responses.first() {
         Some(response) => format!(r#"{{"reply": {response}}}"#),
         None => r#"{"calls": [{"backend": "bank", "method": "POST", "path": "/pay"}]}"#.to_owned(),
@@ -247,7 +247,7 @@ async fn a_shim_that_is_not_there_is_noticed_before_anything_is_paid_twice() {
         tokio::spawn(async move { HttpClient::new().ask(Method::POST, at, "/buy/anna", "1", "").await });
     eventually("the bank is asked", async || !bank.executions().is_empty()).await;
     assert!(reports.have("there is no shim"), "{reports:?}");
-    drop(first);
+    cluster.crash(first).await;
     client.abort();
     let second = start(&cluster, &url, &reports, |shop| shop.backend("bank", shim())).await;
     let (status, said) = HttpClient::new().reply(&[second.address()], "/buy/anna", "1", "").await;

@@ -4,8 +4,8 @@ use axum::body::{Body, to_bytes};
 use http::{Method, Request};
 use hyper_util::client::legacy::{Client as Http, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
+use oarlock_test_cluster::{Polling, wait_for_value};
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
 
 #[derive(Clone)]
 pub struct HttpClient(Http<HttpConnector, Body>);
@@ -48,14 +48,21 @@ impl HttpClient {
 
     /// Tries one replica after another until there is a reply.
     pub async fn reply(&self, of: &[SocketAddr], path: &str, id: &str, body: &str) -> (u16, String) {
-        let began = Instant::now();
+        let mut polling = Polling::start();
         for at in of.iter().cycle() {
             match self.ask(Method::POST, *at, path, id, body).await {
-                Some((202 | 503, _)) | None => tokio::time::sleep(Duration::from_millis(20)).await,
+                answer @ (Some((202 | 503, _)) | None) => {
+                    tokio::time::sleep(polling.next_pause(|| format!("{path} {id}: {answer:?}"))).await;
+                }
                 Some(reply) => return reply,
             }
-            assert!(began.elapsed() < Duration::from_secs(60), "{path} {id} has no reply");
         }
         unreachable!("there is somebody to ask")
+    }
+
+    /// Repeats a request until the replica says that it is stored, with these words in its response. Returns the response.
+    pub async fn accepted(&self, at: SocketAddr, path: &str, id: &str, body: &str, words: &str) -> String {
+        let ask = async || self.ask(Method::POST, at, path, id, body).await.expect("it listens");
+        wait_for_value(ask, |(status, said)| *status == 202 && said.contains(words)).await.1
     }
 }

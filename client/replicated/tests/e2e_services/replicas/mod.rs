@@ -2,7 +2,7 @@
 
 mod bank;
 mod called;
-mod client;
+pub(crate) mod client;
 #[cfg(feature = "postgres")]
 mod database;
 #[cfg(all(feature = "postgres", feature = "mysql"))]
@@ -21,10 +21,11 @@ use axum::body::Body;
 use bank::Bank;
 use client::HttpClient;
 use http::Method;
+use oarlock_client::Session;
 use oarlock_replicated::operator::{RequestState, ServiceOperator};
 use oarlock_replicated::service::Running;
 use oarlock_replicated::{Backend, Ctx, NoAnswer, Request, Result, Service};
-use oarlock_test_cluster::{PATIENCE, eventually};
+use oarlock_test_cluster::{NEVER, eventually};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -38,21 +39,27 @@ async fn checkout(ctx: Ctx, order: String) -> Result<(u64, String)> {
 }
 
 async fn replica(cluster: &ServerCluster, name: &str, backend: Backend, at: SocketAddr) -> Running {
-    let session = cluster.session().await;
-    let shop = Service::new(&session, "shop").backend("bank", backend).handler("checkout", checkout);
+    replica_with(&cluster.session().await, name, backend, at).await
+}
+
+async fn replica_with(session: &Session, name: &str, backend: Backend, at: SocketAddr) -> Running {
+    let shop = Service::new(session, "shop").backend("bank", backend).handler("checkout", checkout);
     shop.listen(at.to_string()).instance(name).start().await.expect("it can start")
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes long"]
 async fn every_request_has_one_reply_while_replicas_and_the_server_die() {
+    const DIES: usize = 1;
     let mut cluster = ServerCluster::start().await;
     let bank = Bank::open(true, Duration::from_millis(5)).await;
     let addresses = [own_address(), own_address(), own_address()];
     let mut replicas = Vec::new();
     for (number, at) in addresses.iter().enumerate() {
-        replicas
-            .push(replica(&cluster, &format!("shop-{number}"), Backend::idempotent(&bank.url), *at).await);
+        let session = if number == DIES { cluster.expiring_session().await } else { cluster.session().await };
+        replicas.push(
+            replica_with(&session, &format!("shop-{number}"), Backend::idempotent(&bank.url), *at).await,
+        );
     }
     let client = HttpClient::new();
     let asks = (0..60).map(|number| {
@@ -70,9 +77,9 @@ async fn every_request_has_one_reply_while_replicas_and_the_server_die() {
         })
     });
     let asks: Vec<_> = asks.collect();
-    tokio::time::sleep(Duration::from_millis(700)).await;
-    drop(replicas.remove(1));
-    tokio::time::sleep(Duration::from_millis(700)).await;
+    eventually("the first orders are paid", async || bank.executions().len() >= 12).await;
+    drop(replicas.remove(DIES));
+    eventually("further orders are paid", async || bank.executions().len() >= 20).await;
     cluster.restart(0);
     let mut replies = Vec::new();
     for ask in asks {
@@ -114,11 +121,11 @@ async fn replies_of_another_replica_say_where_it_listens() {
 #[ignore = "takes long"]
 async fn whoever_drops_a_replica_lets_go_of_its_session() {
     let cluster = ServerCluster::start().await;
-    let bank = Bank::open(true, 2 * PATIENCE).await;
-    let session = cluster.session().await;
+    let bank = Bank::open(true, NEVER).await;
+    let session = cluster.expiring_session().await;
     session.put_ephemeral("/mine", "").await.expect("it has a session");
     let shop = Service::new(&session, "shop").backend("bank", Backend::idempotent(&bank.url));
-    let shop = shop.handler("checkout", checkout).patience(2 * PATIENCE).start().await.expect("it can start");
+    let shop = shop.handler("checkout", checkout).patience(NEVER).start().await.expect("it can start");
     let at = shop.address();
     let _client =
         tokio::spawn(
@@ -168,10 +175,11 @@ async fn clients_hear_what_is_wrong_and_what_is_not_decided() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes long"]
+#[ignore = "needs a quiet machine"]
 async fn a_replica_stops_soon_while_oarlock_is_away() {
     let cluster = ServerCluster::start().await;
-    let shop = replica(&cluster, "shop", Backend::plain("http://127.0.0.1:9"), own_address()).await;
+    let shop =
+        replica(&cluster, "shop", Backend::plain(format!("http://{}", own_address())), own_address()).await;
     drop(cluster);
     let begun = Instant::now();
     assert!(shop.stop().await.is_err(), "nobody can take over its keys");
@@ -200,14 +208,14 @@ async fn a_handler_that_does_not_fit_its_journal_sets_the_request_aside() {
         let (session, reports) = (cluster.session().await, reports.clone());
         let shop = Service::new(&session, "shop").backend("bank", Backend::plain(&bank.url));
         let nobody = Backend::plain(format!("http://{}", own_address()));
-        let shop = shop.backend("nobody", nobody).handler("buy", handler).patience(Duration::from_secs(2));
+        let shop =
+            shop.backend("nobody", nobody).handler("buy", handler).patience(Duration::from_millis(500));
         let shop = shop.on_report(move |what| reports.lock().expect("whole").push(what.to_owned()));
         shop.listen(at.to_string()).instance("shop").start().await.expect("it can start")
     };
     let old = start("/transfer", true).await;
-    let (status, said) = client.ask(Method::POST, at, "/buy/a", "1", "").await.expect("it listens");
-    assert_eq!(status, 202, "{said}");
-    drop(old);
+    client.accepted(at, "/buy/a", "1", "", "nobody").await;
+    cluster.crash(old).await;
     let new = start("/pay", false).await;
     let (status, said) = client.reply(&[at], "/buy/a", "1", "").await;
     assert_eq!(status, 409, "{said}");

@@ -7,7 +7,7 @@ use crate::harness::{ServerCluster, own_address};
 use http::Method;
 use oarlock_replicated::operator::{CallSettlement, OpenRequest, RequestState, ServiceOperator, services};
 use oarlock_replicated::{Backend, Service};
-use oarlock_test_cluster::eventually;
+use oarlock_test_cluster::{PATIENCE, eventually};
 use std::time::{Duration, SystemTime};
 
 /// Returns the open requests of `shop`.
@@ -24,14 +24,12 @@ async fn a_request_that_cannot_end_is_listed_and_ended() {
         _ => r#"{"reply": "done"}"#.to_owned(),
     })
     .await;
-    let short = |shop: Service| shop.patience(Duration::from_secs(8));
+    let short = |shop: Service| shop.patience(Duration::from_millis(500));
     let shop = start(&cluster, &url, &Reports::default(), short).await;
     let (client, at) = (HttpClient::new(), shop.address());
-    let ask = async |id, body| client.ask(Method::POST, at, "/buy/lea", id, body).await.expect("it listens");
-    let (status, said) = ask("p-1", "\"x\"").await;
-    assert!(status == 202 && said.contains("no such article"), "{status} {said}");
-    let (status, said) = ask("p-2", "{}").await;
-    assert!(status == 202 && said.contains("p-1") && said.contains("no such article"), "{status} {said}");
+    client.accepted(at, "/buy/lea", "p-1", "\"x\"", "no such article").await;
+    let said = client.accepted(at, "/buy/lea", "p-2", "{}", "no such article").await;
+    assert!(said.contains("p-1"), "{said}");
     let operator = ServiceOperator::new(&cluster.client, "shop", None);
     assert_eq!(services(&cluster.client).await.expect("Oarlock answers"), ["shop"]);
     let [first, second] = <[OpenRequest; 2]>::try_from(open(&operator).await).expect("two");
@@ -69,11 +67,7 @@ async fn a_request_waits_until_somebody_says_what_became_of_its_call() {
     let (client, operator) = (HttpClient::new(), ServiceOperator::new(&cluster.client, "shop", None));
     let (first, second) = ("/buy/anna", "/buy/berta");
     for path in [first, second] {
-        eventually("its client hears what it waits for", async || {
-            let asked = client.ask(Method::POST, shop.address(), path, "1", "").await;
-            asked.is_some_and(|(status, said)| status == 202 && said.contains("no answer within"))
-        })
-        .await;
+        client.accepted(shop.address(), path, "1", "", "no answer within").await;
     }
     eventually("both wait", async || {
         let open = open(&operator).await;
@@ -88,11 +82,8 @@ async fn a_request_waits_until_somebody_says_what_became_of_its_call() {
     );
     assert_eq!(call.what, "bank: POST /pay 5");
     // Another replica continues the request.
-    drop(shop);
-    let shop = start(&cluster, &url, &reports, |shop| {
-        shop.backend("bank", backend.patience(Duration::from_secs(60)))
-    })
-    .await;
+    cluster.crash(shop).await;
+    let shop = start(&cluster, &url, &reports, |shop| shop.backend("bank", backend.patience(PATIENCE))).await;
     let paid = CallSettlement::answered(200, "payment 7");
     // While it takes a request over, the replica removes the record that the request waits, and writes it again.
     let settle = async |key, outcome: &CallSettlement| {
@@ -139,7 +130,7 @@ async fn an_old_program_finishes_what_it_has_begun_beside_the_new_one() {
         open(&operator).await.iter().any(|request| request.reason.contains("post"))
     })
     .await;
-    drop(shop);
+    cluster.crash(shop).await;
     let shop = start(&cluster, &old, &reports, |shop| {
         bank_of(shop).backend("post", Backend::idempotent(&bank.url)).program("buy", 2, new)
     });

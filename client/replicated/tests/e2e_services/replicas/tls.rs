@@ -57,7 +57,7 @@ async fn services_are_called_over_https_and_certificates_are_looked_at() {
         let service =
             Service::new(&cluster.session().await, name).backend("bank", bank).handler("buy", order);
         let service = service.on_report(move |what| told.lock().expect("whole").push(what.to_owned()));
-        service.patience(Duration::from_secs(2)).start().await.expect("it can start")
+        service.patience(Duration::from_millis(500)).start().await.expect("it can start")
     };
     let shown = Tls::new().certificate(shop, shop_key);
     for (name, tls) in
@@ -72,9 +72,7 @@ async fn services_are_called_over_https_and_certificates_are_looked_at() {
         [("three", shown, "not trusted"), ("four", Tls::new().authorities(&own), "asks for a certificate")]
     {
         let service = start(name, tls).await;
-        let asked = HttpClient::new().ask(http::Method::POST, service.address(), "/buy/anna", "1", "").await;
-        let asked = asked.expect("it listens");
-        assert_eq!(asked.0, 202, "{name}: {asked:?}");
+        HttpClient::new().accepted(service.address(), "/buy/anna", "1", "", why).await;
         let told = told.lock().expect("whole").clone();
         assert!(told.iter().any(|what| what.contains(why)), "{name}: {told:?}");
     }

@@ -5,8 +5,9 @@ use super::client::HttpClient;
 use crate::harness::{ServerCluster, own_address};
 use oarlock_replicated::service::Running;
 use oarlock_replicated::{Backend, Ctx, Failed, Request, Result, Service};
-use oarlock_test_cluster::PATIENCE;
+use oarlock_test_cluster::{PATIENCE, Polling};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::watch;
@@ -59,24 +60,33 @@ async fn found(cluster: &ServerCluster, own: ReplicaDifference) -> String {
     let _two = replica(cluster, shim.address(), addresses[1], ReplicaDifference::Nothing).await;
     let mut odd = replica(cluster, shim.address(), addresses[2], own).await;
     let client = HttpClient::new();
-    let mut why = None;
-    for number in 0..20 {
-        // The last orders are completed without that replica.
-        if why.is_some() && number > 4 {
-            break;
-        }
-        let (path, id) = ("/checkout/anna", format!("order-{number}"));
-        let (status, said) = client.reply(&addresses[..2], path, &id, "\"x\"").await;
+    let mut numbers = 0..;
+    let mut order = async || {
+        let number: u64 = numbers.next().expect("numbers do not end");
+        let id = format!("order-{number}");
+        let (status, said) = client.reply(&addresses[..2], "/checkout/anna", &id, "\"x\"").await;
         let wanted = format!("[{},\"{number}\"", number + 1);
         assert!(status == 200 && said.starts_with(&wanted), "each is paid and counted once: {said}");
-        if why.is_none() {
-            let ended = tokio::time::timeout(Duration::from_secs(1), odd.ended()).await;
-            why = ended.ok().map(|ended| ended.expect_err("it stops for a reason").to_string());
+    };
+
+    // A replica that comes too late for an order takes the result of the others, and shows no difference.
+    let mut polling = Polling::start();
+    let mut ended = pin!(odd.ended());
+    let why = loop {
+        order().await;
+        tokio::select! {
+            ended = &mut ended => break ended.expect_err("it stops for a reason").to_string(),
+            () = tokio::time::sleep(polling.next_pause(|| "the replica still runs".to_owned())) => {}
         }
+    };
+
+    // The last orders are completed without that replica.
+    for _ in 0..4 {
+        order().await;
     }
     assert!(bank.executions().values().all(|count| *count == 1), "the bank is asked once for all replicas");
     shim.stop().await;
-    why.expect("it is found")
+    why
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

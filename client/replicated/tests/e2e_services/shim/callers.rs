@@ -8,7 +8,7 @@ use oarlock_client::pool::{Assignment, Policy, Shards, slot_name, slot_of};
 use oarlock_client::wire::permission::{Kind, Right};
 use oarlock_client::{Client, Credentials, Tls, prefix};
 use oarlock_replicated::shim::Operator;
-use oarlock_test_cluster::eventually;
+use oarlock_test_cluster::{PATIENCE, eventually, wait_for_value};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -85,13 +85,15 @@ async fn replicas_vote_and_whoever_differs_is_told_so() {
         cluster.shim("bank", backend.address, |shim| shim.caller("shop=2of3".parse().expect("a quorum")))
     });
     let shims = join_all(shims).await;
-    // Each shim updates its list of shims once a second.
-    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
     for (round, at) in [[0, 0, 0], [0, 1, 0], [1, 0, 1]].into_iter().enumerate() {
         let id = format!("shop/k/r/{round}");
         let votes = [("a", "5"), ("b", "5"), ("c", "6")].into_iter().zip(at).map(|((replica, body), at)| {
             let (to, id) = (shims[at].address(), &id);
-            async move { call(to, id, &[("oarlock-replica", replica)], body).await }
+            // Votes must be sent again until each shim has learnt of the other.
+            wait_for_value(
+                async move || call(to, id, &[("oarlock-replica", replica)], body).await,
+                CallResponse::is_final,
+            )
         });
         let told = join_all(votes).await;
         assert!(told[0].body == "paid" && told[1] == told[0], "{told:?}");
@@ -191,7 +193,11 @@ async fn authenticate(cluster: &ServerCluster) -> [String; 2] {
 async fn a_service_is_whoever_may_write_below_its_root() {
     let mut cluster = ServerCluster::start().await;
     let root = Credentials::password("root", "secret");
-    cluster.client = Client::builder().credentials(root).connect_lazy([&cluster.urls[0]]).expect("a URL");
+    cluster.client = Client::builder()
+        .deadline(PATIENCE)
+        .credentials(root)
+        .connect_lazy([&cluster.urls[0]])
+        .expect("a URL");
     cluster.client.put("/replicated/shop/requests/k/r", "{}").await.expect("written");
     let [shop, other] = authenticate(&cluster).await;
     let mut backend = CannedServer::serve(vec![OK.to_owned(); 3]).await;
@@ -252,7 +258,7 @@ async fn tokens_are_checked_over_the_shims_own_connection_with_tls() {
     let server = cluster.urls[0].trim_start_matches("https://").parse().expect("an address");
     let (proxy, connections) = counting_proxy(server).await;
     let tls = Tls::new().authorities(&own.certificate).certificate(&own.certificate, &own.key);
-    let builder = Client::builder().tls(tls).discover(false);
+    let builder = Client::builder().tls(tls).deadline(PATIENCE).discover(false);
     cluster.client = builder.clone().connect_lazy([format!("https://{proxy}")]).expect("a URL");
 
     let root = &cluster.client;

@@ -1,7 +1,8 @@
 //! Tests of a shim with HTTP services and clients that behave like real ones.
 
-use crate::harness::{CallResponse, CannedServer, ServerCluster, pay, request, send};
+use crate::harness::{CallResponse, CannedServer, ServerCluster, pay, pay_until_final, request, send};
 use http::{Method, StatusCode};
+use oarlock_test_cluster::stays_pending;
 use std::time::Duration;
 
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\npaid";
@@ -60,11 +61,12 @@ async fn a_backend_that_is_late_is_not_asked_twice() {
     let listener = tokio::net::TcpListener::bind(crate::harness::own_address()).await.expect("free");
     let address = listener.local_addr().expect("it listens");
     let shim = cluster.shim("late", address, |shim| shim.timeout(Duration::from_secs(1))).await;
-    let (one, other) = tokio::join!(pay(shim.address(), "a", ""), pay(shim.address(), "a", ""));
+    let (one, other) =
+        tokio::join!(pay_until_final(shim.address(), "a", ""), pay_until_final(shim.address(), "a", ""));
     assert_eq!((one.said.as_deref(), &one), (Some("unknown"), &other));
     assert!(one.body.contains("did not reply within 1s"), "{one:?}");
     let second = async { drop((listener.accept().await, listener.accept().await)) };
-    assert!(tokio::time::timeout(Duration::from_millis(300), second).await.is_err(), "one connection came");
+    assert!(stays_pending(Duration::from_millis(300), second).await, "one connection came");
     shim.stop().await;
 }
 

@@ -4,8 +4,9 @@ use crate::harness::{CallResponse, ServerCluster, own_address, pay, program, req
 use futures::future::join_all;
 use http::Method;
 use oarlock_replicated::shim::Operator;
-use oarlock_test_cluster::{binary, eventually};
+use oarlock_test_cluster::{PATIENCE, Polling, binary, eventually, finished};
 use rand::Rng;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,9 +16,14 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 
 const BACKEND: &str = include_str!("backend.py");
-/// Time for which shims are killed.
+/// Time for which shims are killed. It lasts longer if too little has happened.
 const DISORDER: Duration = Duration::from_secs(20);
 const CALLERS: usize = 8;
+/// Number of orders below which a run proves too little.
+const ORDERS_MIN: usize = 20;
+
+/// Final responses by order.
+type Responses = BTreeMap<String, CallResponse>;
 
 /// The real `oarlock shim`, and a cluster.
 struct Program {
@@ -57,37 +63,50 @@ pub(crate) async fn start_bank() -> (Child, SocketAddr) {
 
 /// Sends a call until there is a final response.
 async fn insist(shims: [SocketAddr; 2], order: &str) -> CallResponse {
+    let mut polling = Polling::start();
     loop {
         let to = shims[rand::rng().random_range(0..2)];
         let call = request(to, Method::POST, "/pay", &[("idempotency-key", order)], order);
         match send(call).await {
-            Ok(told) if told.said.as_deref() != Some("again") => return told,
-            _ => tokio::time::sleep(Duration::from_millis(50)).await,
+            Ok(told) if told.is_final() => return told,
+            other => tokio::time::sleep(polling.next_pause(|| format!("{order}: {other:?}"))).await,
         }
     }
 }
 
-/// Sends orders while shims are killed. Returns the response to each order and the number of its executions.
-async fn run(route: &str) -> (BTreeMap<String, CallResponse>, BTreeMap<String, u32>, BTreeSet<String>) {
+/// Sends orders while shims are killed, at least until one response meets `is_wanted`. Returns the response to each order, the
+/// number of its executions, and the calls that are listed as unknown.
+async fn run(
+    route: &str,
+    is_wanted: fn(&CallResponse) -> bool,
+) -> (Responses, BTreeMap<String, u32>, BTreeSet<String>) {
     let shim = Program::find().await;
     let (_bank, bank) = start_bank().await;
     let backend = format!("http://{bank}");
     let shims = [own_address(), own_address()];
     let mut running = shims.map(|listen| shim.start(&backend, listen, route));
-    let end = Instant::now() + DISORDER;
-    let calls = join_all((0..CALLERS).map(|caller| async move {
-        let mut told = BTreeMap::new();
-        for number in 0.. {
-            if Instant::now() > end {
-                break;
-            }
+    let begun = Instant::now();
+    let told = RefCell::new(Responses::new());
+    let is_over = || {
+        let told = told.borrow();
+        let is_enough = told.len() > ORDERS_MIN && told.values().any(is_wanted);
+        begun.elapsed() > if is_enough { DISORDER } else { PATIENCE }
+    };
+
+    let send_orders = async |caller: usize| {
+        for number in (0..).take_while(|_: &u32| !is_over()) {
             let order = format!("{caller}-{number}");
-            told.insert(order.clone(), insist(shims, &order).await);
+            let response = insist(shims, &order).await;
+            told.borrow_mut().insert(order, response);
         }
-        told
-    }));
+    };
+    let calls = join_all((0..CALLERS).map(&send_orders));
     let kills = async {
-        while Instant::now() < end {
+        while !is_over() {
+            // On a busy machine, shims could be killed faster than they start.
+            let before = told.borrow().len();
+            eventually("an order has a response", async || told.borrow().len() > before || is_over()).await;
+
             let pause = rand::rng().random_range(100..2_000);
             tokio::time::sleep(Duration::from_millis(pause)).await;
             let one = rand::rng().random_range(0..2);
@@ -95,8 +114,9 @@ async fn run(route: &str) -> (BTreeMap<String, CallResponse>, BTreeMap<String, u
             running[one] = shim.start(&backend, shims[one], route);
         }
     };
-    let (told, ()) = tokio::join!(calls, kills);
-    let told: BTreeMap<String, CallResponse> = told.into_iter().flatten().collect();
+    tokio::join!(calls, kills);
+
+    let told = told.take();
     for (order, first) in &told {
         assert_eq!(&insist(shims, order).await, first, "{order}: the same when asked again");
     }
@@ -110,7 +130,7 @@ async fn run(route: &str) -> (BTreeMap<String, CallResponse>, BTreeMap<String, u
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Prometheus, nginx or Python"]
 async fn no_order_is_paid_twice_while_shims_are_killed() {
-    let (told, executed, listed) = run("/pay=once").await;
+    let (told, executed, listed) = run("/pay=once", |told| told.said.is_some()).await;
     let twice: Vec<_> = executed.iter().filter(|(_, count)| **count > 1).collect();
     assert!(twice.is_empty(), "paid twice: {twice:?}");
     let unknown = told.iter().filter(|(_, told)| told.said.is_some());
@@ -120,13 +140,13 @@ async fn no_order_is_paid_twice_while_shims_are_killed() {
         assert!(executed.contains_key(order) && told.body.starts_with("payment "), "{order}: {told:?}");
     }
     println!("{} orders, of {} nobody knows", told.len(), unknown.len());
-    assert!(told.len() > 20 && !unknown.is_empty(), "too little happened to say: {}", told.len());
+    assert!(told.len() > ORDERS_MIN && !unknown.is_empty(), "too little happened to say: {}", told.len());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Prometheus, nginx or Python"]
 async fn a_route_that_may_be_repeated_leaves_no_doubt() {
-    let (told, executed, listed) = run("/pay=repeat").await;
+    let (told, executed, listed) = run("/pay=repeat", |_| true).await;
     assert!(told.values().all(|told| told.said.is_none() && told.body.starts_with("payment ")), "{told:?}");
     assert!(listed.is_empty() && told.keys().all(|order| executed.contains_key(order)), "{listed:?}");
     let again = executed.values().filter(|count| **count > 1).count();
@@ -142,7 +162,7 @@ async fn what_a_dead_shim_left_is_found_by_another() {
     let (first, second) = (own_address(), own_address());
     let mut dies = shim.start(&url, first, "/pay=once");
     let call = tokio::spawn(insist([first, first], "7"));
-    let (_connection, _) = backend.accept().await.expect("the call comes");
+    let (_connection, _) = finished("the call comes", backend.accept()).await.expect("it listens");
     dies.kill().await.expect("our own child can be killed");
     call.abort();
     let _other = shim.start(&url, second, "/pay=once");

@@ -3,9 +3,9 @@
 use crate::harness::{CannedServer, ServerCluster, own_address, pay, request, send};
 use http::{Method, StatusCode};
 use oarlock_replicated::shim::{CallOutcome, CallProgress, Event, Operator, SettleError};
-use oarlock_test_cluster::eventually;
+use oarlock_test_cluster::{PATIENCE, eventually};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use tokio::io::AsyncReadExt;
 
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\npaid";
 
@@ -50,7 +50,7 @@ async fn calls_are_listed_while_they_are_under_way_and_while_they_wait() {
     let listener = tokio::net::TcpListener::bind(own_address()).await.expect("free");
     let address = listener.local_addr().expect("it listens");
     let route = "/pay=repeat".parse().expect("a route");
-    let shim = cluster.shim("slow", address, |shim| shim.route(route).timeout(Duration::from_secs(1))).await;
+    let shim = cluster.shim("slow", address, |shim| shim.route(route).timeout(PATIENCE)).await;
     let operator = Operator::new(&cluster.client, "slow", None);
     let to = shim.address();
     let call = tokio::spawn(async move { pay(to, "7", "5").await });
@@ -61,9 +61,15 @@ async fn calls_are_listed_while_they_are_under_way_and_while_they_wait() {
     .await;
     let early = operator.settle("keys/7", CallOutcome::NotExecuted).await;
     assert!(matches!(early, Err(SettleError::UnderWay(_))), "{early:?}");
+    // From now on, the service breaks the connection of each attempt.
+    tokio::spawn(async move {
+        while let Ok((mut connection, _)) = listener.accept().await {
+            connection.read_u8().await.ok();
+        }
+    });
     assert_eq!(call.await.expect("it does not panic").said.as_deref(), Some("again"));
     let open = operator.open_calls().await.expect("the cluster serves");
-    let waits = matches!(&open[0].progress, CallProgress::Waiting(why) if why.contains("did not reply"));
+    let waits = matches!(&open[0].progress, CallProgress::Waiting(why) if why.contains("broke"));
     assert!(open.len() == 1 && waits, "{open:?}");
     let executed = CallOutcome::Executed { status: StatusCode::OK, headers: Vec::new(), body: "done".into() };
     operator.settle("keys/7", executed).await.expect("somebody has found out");

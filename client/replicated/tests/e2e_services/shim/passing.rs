@@ -7,13 +7,14 @@ use futures::stream;
 use http::{Method, Request, StatusCode};
 use oarlock_client::Client;
 use oarlock_replicated::shim::{Event, Shim};
-use oarlock_test_cluster::{binary, eventually};
+use oarlock_test_cluster::{NEVER, PATIENCE, binary, eventually, finished, wait_for_value};
 use std::net::SocketAddr;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 
 /// Sends a text, and returns everything that is received until the connection ends.
 async fn exchange(to: SocketAddr, text: &str) -> String {
@@ -107,13 +108,16 @@ async fn without_a_majority_a_shim_says_so() {
     let mut member =
         command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("util-linux has setpriv");
     let client = Client::builder().discover(false).connect_lazy([&url]).expect("a URL");
-    eventually("the member answers", async || client.status_of(&url, Duration::from_secs(1)).await.is_ok())
-        .await;
-    let shim = Shim::new(&client, "alone", "http://127.0.0.1:9").expect("a URL");
+    eventually("the member answers", async || client.status_of(&url, PATIENCE).await.is_ok()).await;
+    let shim = Shim::new(&client, "alone", &format!("http://{}", own_address())).expect("a URL");
     let shim = shim.start(own_address()).await.expect("the address is free");
-    let told = pay(shim.address(), "1", "5").await;
+    // If the member answers late, the shim says that it reaches nobody.
+    let told = wait_for_value(
+        async || pay(shim.address(), "1", "5").await,
+        |told| told.body.contains("no majority"),
+    )
+    .await;
     assert_eq!(told.said.as_deref(), Some("again"));
-    assert!(told.body.contains("no majority"), "{told:?}");
     drop(shim);
     member.kill().await.expect("our own child can be killed");
 }
@@ -121,24 +125,48 @@ async fn without_a_majority_a_shim_says_so() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long"]
 async fn a_shim_that_is_stopped_waits_for_slow_calls() {
-    const TAKES: Duration = Duration::from_secs(22);
+    stop_during_a_call(Duration::from_secs(22)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
+async fn a_shim_that_is_stopped_waits_no_longer_than_it_must() {
+    let took = stop_during_a_call(Duration::from_millis(200)).await;
+    assert!(took < Duration::from_secs(5), "{took:?}");
+}
+
+/// Stops a shim during a call that goes on for this time, and checks the response. Returns how long the stop took.
+async fn stop_during_a_call(rest: Duration) -> Duration {
     let cluster = ServerCluster::start().await;
-    let slow = |_| async {
-        tokio::time::sleep(TAKES).await;
-        reply(StatusCode::OK, "a long report")
+    let (arrived, mut has_arrived) = watch::channel(false);
+    let (stopping, is_stopping) = watch::channel(false);
+    let slow = move |_| {
+        arrived.send_replace(true);
+        let mut is_stopping = is_stopping.clone();
+        async move {
+            is_stopping.wait_for(|is_stopping| *is_stopping).await.expect("the shim lives");
+            tokio::time::sleep(rest).await;
+            reply(StatusCode::OK, "a long report")
+        }
     };
     let events = Arc::new(Mutex::new(Vec::new()));
     let told = events.clone();
-    let tell = move |event: &Event| told.lock().expect("no test panics here").push(event.clone());
-    let shim = cluster.shim("slow", serve(slow).await, |shim| shim.on_event(tell)).await;
+    let tell = move |event: &Event| {
+        told.lock().expect("no test panics here").push(event.clone());
+        stopping.send_replace(true);
+    };
+    let shim = cluster.shim("slow", serve(slow).await, |shim| shim.timeout(NEVER).on_event(tell)).await;
     let call = tokio::spawn(pay_owned(shim.address()));
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    finished("the call arrives", has_arrived.changed()).await.expect("the service lives");
+
     let begun = Instant::now();
-    shim.stop().await;
-    assert!(begun.elapsed() < TAKES + Duration::from_secs(5), "it waits no longer than it must");
+    finished("the shim stops before its timeout", shim.stop()).await;
+    let took = begun.elapsed();
+
     assert_eq!(call.await.expect("it does not panic"), "a long report");
     let events = events.lock().expect("no test panics here").clone();
     assert!(matches!(events[..], [Event::Stopping { calls: 1, .. }]), "{events:?}");
+    took
 }
 
 async fn pay_owned(to: SocketAddr) -> String {

@@ -1,25 +1,17 @@
 //! Tests of the responses of a service through a shim, and of which callers get them.
 
 use super::service::{bank, body, reply, serve};
-use crate::harness::{CallResponse, CannedServer, ServerCluster, caller, pay, request, send};
+use crate::harness::{
+    CallResponse, CannedServer, ServerCluster, caller, pay, pay_until_final, request, send,
+};
 use axum::body::{Body, to_bytes};
 use http::{Method, Request, StatusCode};
+use oarlock_test_cluster::{NEVER, eventually};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 async fn post(to: SocketAddr, path: &str, headers: &[(&str, &str)], body: &str) -> CallResponse {
     send(request(to, Method::POST, path, headers, body)).await.expect("the shim answers")
-}
-
-/// Sends a payment until there is a final response.
-async fn insist(to: SocketAddr, key: &str) -> CallResponse {
-    loop {
-        let told = pay(to, key, "5").await;
-        if told.said.as_deref() != Some("again") {
-            return told;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -33,7 +25,7 @@ async fn not_now_is_no_answer_to_a_copy_after_an_interruption() {
         let shim = cluster
             .shim(&format!("busy {status}"), bank, |shim| shim.route(route).timeout(Duration::from_secs(1)))
             .await;
-        let told = insist(shim.address(), "7").await;
+        let told = pay_until_final(shim.address(), "7", "5").await;
         assert_eq!((told.status.as_u16(), &*told.body, told.said), (201, "paid 7", None), "{status}");
         shim.stop().await;
     }
@@ -52,7 +44,7 @@ async fn not_now_is_not_stored_for_a_call_that_may_be_repeated() {
         let shim = cluster.shim(&name, backend.address, |shim| shim.route(route)).await;
         let first = pay(shim.address(), "7", "5").await;
         assert_eq!((first.status.as_u16(), first.said.as_deref()), (statuses[0], Some("again")));
-        assert_eq!(insist(shim.address(), "7").await.status, StatusCode::CREATED);
+        assert_eq!(pay_until_final(shim.address(), "7", "5").await.status, StatusCode::CREATED);
         assert_eq!(pay(shim.address(), "7", "5").await.status, StatusCode::CREATED);
         assert_eq!(backend.requests().len(), statuses.len());
         shim.stop().await;
@@ -81,7 +73,8 @@ async fn a_first_conflict_is_final_and_so_is_any_reply_to_a_call_that_must_not_b
 #[ignore = "takes long"]
 async fn a_service_that_can_tell_is_asked_again_for_a_call_of_which_nobody_knew() {
     let cluster = ServerCluster::start().await;
-    let (bank, payments) = bank(Duration::from_secs(4), StatusCode::CONFLICT).await;
+    let (bank, payments) = bank(NEVER, StatusCode::CONFLICT).await;
+    let books = payments.clone();
     // The same bank, with an additional page for each payment.
     let asked = move |request: Request<Body>| {
         let payments = payments.clone();
@@ -98,10 +91,12 @@ async fn a_service_that_can_tell_is_asked_again_for_a_call_of_which_nobody_knew(
     let backend = serve(asked).await;
     let route = "post /pay=ask /payments/{key}".parse().expect("a route");
     let shim = cluster.shim("slow", backend, |shim| shim.route(route).timeout(Duration::from_secs(1))).await;
-    let first = pay(shim.address(), "a7", "5").await;
+    let first = pay_until_final(shim.address(), "a7", "5").await;
     assert_eq!(first.said.as_deref(), Some("unknown"), "{first:?}");
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    let told = pay(shim.address(), "a7", "5").await;
+    eventually("the bank is asked", async || books.lock().expect("no test panics here").contains_key("a7"))
+        .await;
+    books.lock().expect("no test panics here").insert("a7".to_owned(), true);
+    let told = pay_until_final(shim.address(), "a7", "5").await;
     assert_eq!((told.said, &*told.body), (None, "found a7"));
     shim.stop().await;
 }

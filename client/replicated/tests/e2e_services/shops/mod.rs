@@ -9,17 +9,23 @@ mod processes;
 use crate::harness::ServerCluster;
 use futures::future::join_all;
 use http::Method;
-use oarlock_test_cluster::eventually;
+use oarlock_test_cluster::{Polling, eventually};
 use processes::{Programs, SHOPS, ShopProcesses};
 use rand::Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
-/// Default time for which processes are killed. It lasts longer if one of them has not been killed yet.
+/// Default time for which processes are killed. It lasts longer if one of them has not been killed yet, or if
+/// there were too few orders.
 const DISORDER: Duration = Duration::from_secs(30);
+/// Number of orders below which a run proves too little.
+const ORDERS_MIN: usize = 50;
 /// Number of clients of each shop.
 const CLIENTS: usize = 6;
 /// Number of customers of each shop. Each has its own key.
@@ -44,11 +50,12 @@ async fn insist(shop: &'static str, replicas: &[SocketAddr], customer: usize, id
     let path = format!("/checkout/customer-{customer}");
     let body = format!("{id:?}");
     let headers = [("idempotency-key", id)];
-    let begun = Instant::now();
+    let mut polling = Polling::start();
     loop {
         let to = replicas[rand::rng().random_range(0..replicas.len())];
         let request = crate::harness::request(to, Method::POST, &path, &headers, &body);
         // A replica that is suspended or has just started may not respond.
+        // Not a timeout: the order is sent again.
         if let Ok(Ok(told)) =
             tokio::time::timeout(Duration::from_secs(10), crate::harness::send(request)).await
             && !matches!(told.status.as_u16(), 202 | 421 | 503)
@@ -57,8 +64,7 @@ async fn insist(shop: &'static str, replicas: &[SocketAddr], customer: usize, id
             let receipt = serde_json::from_str(&told.body).expect("what the shops return");
             return Order { shop, customer, id: id.to_owned(), receipt };
         }
-        assert!(begun.elapsed() < Duration::from_secs(120), "{shop} {id} has no reply");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        tokio::time::sleep(polling.next_pause(|| format!("{shop} {id} has no reply"))).await;
     }
 }
 
@@ -68,24 +74,34 @@ async fn client(
     replicas: Vec<SocketAddr>,
     number: usize,
     is_killing: watch::Receiver<bool>,
+    replies: Arc<AtomicUsize>,
 ) -> Vec<Order> {
     let mut orders = Vec::new();
     while *is_killing.borrow() {
         let id = format!("{number}-{}", orders.len());
         let customer = rand::rng().random_range(0..CUSTOMERS);
         orders.push(insist(shop, &replicas, customer, &id).await);
+        replies.fetch_add(1, Relaxed);
     }
     orders
 }
 
-/// Kills each process once, in random order, and then random ones until `end`. Returns the number of kills by kind.
-async fn kill_until(processes: &mut ShopProcesses, end: Instant) -> BTreeMap<&'static str, u32> {
+/// Kills each process once, in random order, and then random ones until `is_over`. Returns the number of kills by kind.
+async fn kill_until(
+    processes: &mut ShopProcesses,
+    replies: &AtomicUsize,
+    is_over: impl Fn() -> bool,
+) -> BTreeMap<&'static str, u32> {
     let victims = processes.victims();
     let mut spared = victims.clone();
     spared.shuffle(&mut rand::rng());
 
     let mut kills = BTreeMap::new();
-    while !spared.is_empty() || Instant::now() < end {
+    while !spared.is_empty() || !is_over() {
+        // On a busy machine, processes could be killed faster than they start.
+        let before = replies.load(Relaxed);
+        eventually("an order has a reply", async || replies.load(Relaxed) > before).await;
+
         let pause = rand::rng().random_range(PAUSE_MS);
         tokio::time::sleep(Duration::from_millis(pause)).await;
         let victim = spared.pop().or_else(|| victims.choose(&mut rand::rng()).copied());
@@ -100,17 +116,24 @@ async fn no_order_is_paid_twice_whoever_dies() {
     let programs = Programs::find();
     let cluster = ServerCluster::of_three().await;
     let seconds = std::env::var("SHOPS_SECONDS").ok().map(|text| text.parse().expect("seconds"));
-    let end = Instant::now() + seconds.map_or(DISORDER, Duration::from_secs);
+    let disorder = seconds.map_or(DISORDER, Duration::from_secs);
+    let begun = Instant::now();
     let mut processes = ShopProcesses::start(cluster, programs).await;
 
     let (killing, is_killing) = watch::channel(true);
+    let replies = Arc::new(AtomicUsize::new(0));
     let mut clients = Vec::new();
     for shop in SHOPS {
         for number in 0..CLIENTS {
-            clients.push(tokio::spawn(client(shop, processes.replicas(shop), number, is_killing.clone())));
+            let orders = client(shop, processes.replicas(shop), number, is_killing.clone(), replies.clone());
+            clients.push(tokio::spawn(orders));
         }
     }
-    let kills = kill_until(&mut processes, end).await;
+    let is_over = || {
+        let has_failed = clients.iter().any(JoinHandle::is_finished);
+        has_failed || (begun.elapsed() > disorder && replies.load(Relaxed) > ORDERS_MIN)
+    };
+    let kills = kill_until(&mut processes, &replies, is_over).await;
     killing.send_replace(false);
 
     let orders = join_all(clients).await.into_iter().flat_map(|orders| orders.expect("each has a reply"));
@@ -123,7 +146,7 @@ async fn no_order_is_paid_twice_whoever_dies() {
     }
     check_the_bank(&processes, &orders).await;
     check_the_counts(&orders);
-    assert!(orders.len() > 50 && kills.len() == 5, "too little happened to say");
+    assert!(orders.len() > ORDERS_MIN && kills.len() == 5, "too little happened to say");
 }
 
 /// Checks that each order was paid at most once, and is listed if its outcome is unknown. Also checks that each order
