@@ -5,8 +5,8 @@ use oarlock_client::Client;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
 use oarlock_proto::v1::{self, cluster_client::ClusterClient};
 use oarlock_test_cluster::{
-    Cluster, MemberOptions, MemberProcess, NEVER, Oarlock, PATIENCE, call, eventually, free_ports,
-    wait_for_value,
+    Cluster, DEFAULT_ELECTIONS, MemberOptions, MemberProcess, NEVER, Oarlock, PATIENCE, call, eventually,
+    free_ports, wait_for_value,
 };
 use oarlock_tests::{put, read};
 use std::time::Duration;
@@ -251,18 +251,17 @@ async fn a_member_that_comes_back_at_another_address_takes_part() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_of_three_move_and_one_of_them_to_where_the_other_was() {
-    let mut cluster = Cluster::start(3, &[]).await;
-    put(&cluster.members[0], "/k", b"before", 0).await.expect("it serves");
+    let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
+    at(&cluster.members[0]).retry(&["put", "/k", "before"]).await;
     let [first, second, _] = &mut cluster.members[..] else { unreachable!("there are three") };
     assert!(first.stop().await && second.stop().await);
     second.options.peer_port = std::mem::replace(&mut first.options.peer_port, free_ports(1)[0]);
     second.start();
     cluster.wait_ready().await;
-    put(&cluster.members[1], "/k", b"meanwhile", 0).await.expect("two are a quorum");
+    at(&cluster.members[1]).retry(&["put", "/k", "meanwhile"]).await;
     cluster.members[0].start();
     cluster.wait_ready().await;
-    let record = read(&cluster.members[0], "/k").await.expect("it serves").expect("it was written");
-    assert_eq!(record.value, "meanwhile");
+    assert_answers(&cluster.members[0], "meanwhile").await;
     wait_found(&cluster).await;
     cluster.wait_equal_digests().await;
 }

@@ -6,7 +6,7 @@ use crate::sites::make_site_lead;
 use futures::StreamExt;
 use oarlock_client::{Client, Watch, WatchItem, prefix};
 use oarlock_proto::v1::ErrorCode;
-use oarlock_test_cluster::{Cluster, MemberProcess, PATIENCE, TwoSites};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, PATIENCE, TwoSites};
 
 /// Saves a backup, and returns its path.
 fn save(cluster: &Cluster) -> String {
@@ -65,7 +65,7 @@ async fn a_watch_ends_as_compacted_at_each_restore_of_one_backup() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_at_the_old_addresses_stays_apart_from_an_old_member_and_the_old_second_site() {
-    let mut sites = TwoSites::start(3, 1, &[]).await;
+    let mut sites = TwoSites::start(3, 1, &[DEFAULT_ELECTIONS]).await;
     sites.oarlock("a").retry(&["put", "/k", "saved"]).await;
     assert_answers(&sites.cluster.members[0], "saved").await;
     let backup = save(&sites.cluster);

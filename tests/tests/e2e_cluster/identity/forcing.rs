@@ -1,8 +1,8 @@
 //! Tests `--force-new-cluster` where it was not meant.
 
-use super::{advised, assert_waits, finding, rejoin, start_with_key, wait_for_finding};
+use super::{advised, assert_waits, finding, rejoin, start_with_key, wait_for_finding, write_key};
 use crate::accidents::{assert_answers, at};
-use oarlock_test_cluster::{Cluster, MemberProcess, eventually, free_ports};
+use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, MemberProcess, eventually, free_ports};
 
 const FORCE: &str = "--force-new-cluster";
 
@@ -65,7 +65,7 @@ async fn a_flag_on_all_members_is_refused_and_then_spent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_majority_outlives_a_forced_member_also_through_restarts() {
-    let mut cluster = start_with_key(3).await;
+    let mut cluster = write_key(Cluster::start(3, &[DEFAULT_ELECTIONS]).await).await;
     cluster.members[..2].iter().for_each(MemberProcess::pause);
     force(&mut cluster.members[2]).await;
     cluster.members[..2].iter().for_each(MemberProcess::resume);
@@ -89,7 +89,7 @@ async fn a_majority_outlives_a_forced_member_also_through_restarts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long"]
 async fn a_new_member_joins_a_majority_that_has_overruled_a_forced_one() {
-    let mut cluster = start_with_key(3).await;
+    let mut cluster = write_key(Cluster::start(3, &[DEFAULT_ELECTIONS]).await).await;
     cluster.members[..2].iter().for_each(MemberProcess::pause);
     force(&mut cluster.members[2]).await;
     cluster.members[..2].iter().for_each(MemberProcess::resume);
