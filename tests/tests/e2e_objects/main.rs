@@ -7,6 +7,7 @@ mod interruptions;
 mod locks;
 mod offline;
 mod pools;
+mod queue_wake_ups;
 mod recipes;
 mod registry;
 mod schedules;

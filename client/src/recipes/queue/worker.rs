@@ -118,29 +118,34 @@ impl Worker {
     /// Makes due items claimable, and searches for free items. The watches report items that become free in the
     /// meantime.
     async fn search(&mut self) -> Result<SearchResult> {
-        let next_delayed = self.promote().await?;
+        let (first_revision, next_delayed) = self.promote().await?;
         let mut found =
             search::search(self.session.client(), &self.queue.keys, &mut self.claimed, CHOICES).await?;
         found.next_due = found.next_due.into_iter().chain(next_delayed).min();
+        // A delayed item that was put after the first read is in neither result, so its event must end the wait.
+        found.revision = first_revision;
         Ok(found)
     }
 
-    /// Turns delayed items that are due into claimable ones. Returns the time at which the next one is due.
-    async fn promote(&self) -> Result<Option<u64>> {
+    /// Turns delayed items that are due into claimable ones. Returns the revision of its first read, and the time at which
+    /// the next item is due.
+    async fn promote(&self) -> Result<(u64, Option<u64>)> {
         let delayed = self.queue.keys.range(DELAYED);
+        let mut first_revision = None;
         loop {
             let page = self.session.client().range(delayed.clone()).keys_only().limit(DUE).await?;
+            let revision = *first_revision.get_or_insert(page.revision);
             let now = now_ms();
             for record in &page.records {
                 let parsed = self.queue.keys.rest(DELAYED, &record.key).and_then(id::parse_delayed);
                 let Some((due, priority)) = parsed else { continue };
                 if due > now {
-                    return Ok(Some(due));
+                    return Ok((revision, Some(due)));
                 }
                 self.promote_one(record, priority).await?;
             }
             if !page.more {
-                return Ok(None);
+                return Ok((revision, None));
             }
         }
     }
