@@ -29,6 +29,9 @@ BUILD := cargo build $(CARGO_FLAGS) --workspace --example ask_member
 # are turned on here for their tests.
 DEV_FLAGS := --locked --no-default-features --features oarlock-cli/server,oarlock-cli/atomic \
   --features oarlock-replicated/postgres,oarlock-replicated/mysql,oarlock-replicated/sqlite
+# Incremental compilation makes a first build a third longer, and writes gigabytes. So only `make quick` uses it by default.
+INCREMENTAL ?= $(if $(filter quick,$(MAKECMDGOALS)),1,0)
+export CARGO_PROFILE_DEV_INCREMENTAL := $(if $(filter 1,$(INCREMENTAL)),true,false)
 DEV_BUILD := cargo build $(DEV_FLAGS) --workspace --example ask_member
 SERVED := --bin oarlockd --bin oarlock
 link = mkdir -p $(LINKS) && ln -sf $(1)/oarlockd $(1)/oarlock $(LINKS)/
