@@ -2,7 +2,7 @@
 //! written.
 //!
 //! The number of instructions does not depend on the machine's speed and load. After a change that is worth its cost,
-//! or that saves much, update the numbers with `UPDATE_GOLDENFILES=1 cargo test --release -p oarlock-micro -- --ignored`, and read
+//! or that saves much, update the numbers with `UPDATE_GOLDENFILES=1 cargo test --release -p oarlock-micro --test instructions -- --ignored`, and read
 //! the difference.
 
 mod counted;

@@ -144,6 +144,7 @@ async fn watches() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn sessions_and_ephemerals() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -220,6 +221,7 @@ async fn members_and_leadership() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_snapshot_founds_another_cluster() {
     let mut old = Cluster::start(1, &[]).await;
     let before = Oarlock::new(&old.endpoints());

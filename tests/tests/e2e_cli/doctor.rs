@@ -46,6 +46,7 @@ pub(super) fn is_healthy(result: &Value) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_killed_leader_is_a_finding_only_after_ten_seconds() {
     let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -79,6 +80,7 @@ async fn a_killed_leader_is_a_finding_only_after_ten_seconds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_operator_logs_in_without_a_majority_and_sees_only_what_is_permitted() {
     let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

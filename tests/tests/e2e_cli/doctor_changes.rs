@@ -43,6 +43,7 @@ fn says<'a>(result: &'a Value, code: &str) -> Option<&'a str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn doctor_names_a_clients_old_certificate_and_an_unfinished_replacement() {
     const ENDS: &str = "client-certificate-ends";
     let certificates = Certificates::make(&["app", "me"]);

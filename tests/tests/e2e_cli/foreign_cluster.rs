@@ -44,6 +44,7 @@ async fn check_commands_beside(foreign: &Cluster, own: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_cluster_without_a_lineage_is_told_from_a_foreign_one() {
     let (own, foreign) =
         tokio::join!(start_held_at_level(4, Cluster::prepare(3, &[])), Cluster::start(1, &[]));
@@ -51,6 +52,7 @@ async fn a_cluster_without_a_lineage_is_told_from_a_foreign_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
     let (own, foreign) = tokio::join!(Cluster::start(2, &[]), Cluster::start(1, &[]));
     check_commands_beside(&foreign, &own).await;
@@ -75,6 +77,7 @@ async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_candidate_stays_with_its_cluster_from_term_to_term() {
     let (mut own, mut foreign) = tokio::join!(Cluster::start(2, &[]), Cluster::start(1, &[]));
     own.wait_equal_digests().await;

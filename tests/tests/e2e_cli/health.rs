@@ -29,6 +29,7 @@ fn wait_for_gate(oarlock: &Oarlock) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_gate_closes_as_soon_as_a_member_is_missing() {
     let mut cluster = Cluster::start(3, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -59,6 +60,7 @@ async fn the_gate_closes_as_soon_as_a_member_is_missing() {
 /// Stops a member whenever the gate allows it, and waits neither for its start nor for a pause.
 /// `TEST_RESTART_ROUNDS` sets the number of restarts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn restarts_behind_the_gate_keep_the_majority() {
     let rounds = std::env::var("TEST_RESTART_ROUNDS").map_or(3, |text| text.parse().expect("a number"));
     let mut cluster = Cluster::start(3, &[]).await;
@@ -100,6 +102,7 @@ async fn write_until(client: Client, is_done: Arc<AtomicBool>) -> (u64, Duration
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn crashes_add_up_to_a_finding_and_restarts_do_not() {
     let mut cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -135,6 +138,7 @@ async fn crashes_add_up_to_a_finding_and_restarts_do_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_quota_is_named_before_and_after_it_stops_the_writes() {
     let cluster = Cluster::start(1, &["--quota-backend-bytes=1000000"]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

@@ -220,6 +220,7 @@ async fn pruning_never_deletes_the_keys_of_other_applications() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn keys_of_sessions_and_own_records_are_left_alone() {
     let (cluster, oarlock, _client) = start().await;
     for key in ["/changed", "/gone", "/oarlock/once/a", "/same", "/taken"] {

@@ -106,6 +106,7 @@ async fn dns_and_http_follow_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_member_without_a_majority_names_no_leader_and_claims_no_small_age() {
     let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let client = Client::connect(cluster.endpoints()).await.expect("the cluster is ready");

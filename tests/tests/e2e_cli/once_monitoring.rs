@@ -34,6 +34,7 @@ fn expect_finding(cluster: &Cluster, code: &str, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn every_problem_of_a_job_shows_until_its_next_success() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

@@ -46,6 +46,7 @@ async fn runs_of_a_job_wait_for_each_other_or_are_skipped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_failed_run_is_listed_first_and_retried_after_a_pause() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

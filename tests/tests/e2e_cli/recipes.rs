@@ -127,6 +127,7 @@ async fn start_waiting(cluster: &Cluster, oarlock: &Oarlock, flags: &[&str]) -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn barriers() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

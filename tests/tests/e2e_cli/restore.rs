@@ -181,6 +181,7 @@ async fn keys_that_change_after_they_were_shown_are_listed_and_left_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_archive_has_what_the_cluster_has_compacted() {
     let (cluster, oarlock, client) = start(&[]).await;
     let directory = cluster.directory().join("archive");

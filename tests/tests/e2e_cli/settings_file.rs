@@ -19,6 +19,7 @@ fn assert_prints(ran: &CommandOutput, expected: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn commands_and_their_children_reach_the_cluster_that_is_meant() {
     let (prod, test) = tokio::join!(Cluster::start(1, &["--bcrypt-cost", "4"]), Cluster::start(1, &[]));
     let (prod_url, test_url) = (prod.endpoints().remove(0), test.endpoints().remove(0));

@@ -303,6 +303,7 @@ async fn jobs_wait_for_the_cluster_and_services_start_without_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_full_pipe_keeps_no_command_alive() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

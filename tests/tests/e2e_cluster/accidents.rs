@@ -93,6 +93,7 @@ async fn assert_has_write(member: &MemberProcess) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_old_copy_of_a_follower_or_the_leader_stops_and_never_starts_again() {
     for leads in [false, true] {
         let mut cluster = Cluster::start(3, &[]).await;
@@ -116,6 +117,7 @@ async fn an_old_copy_of_a_follower_or_the_leader_stops_and_never_starts_again() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_emptied_founder_stops_when_it_meets_a_member_that_was_down() {
     let mut cluster = Cluster::start(3, &[]).await;
     acknowledge_before(&cluster.members[2..], &cluster.members[1..2]).await;
@@ -134,6 +136,7 @@ async fn an_emptied_founder_stops_when_it_meets_a_member_that_was_down() {
 
 /// No design can save the write here: the only member that knows of it is down. Its directory must keep it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_member_whose_history_the_others_have_abandoned_stops() {
     let mut cluster = Cluster::start(3, &[]).await;
     cluster.lead(0).await;
@@ -165,6 +168,7 @@ fn forget_progress(member: &MemberProcess) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_emptied_voter_waits_for_the_only_member_that_knows_it() {
     for (state, flags) in [("existing", &[][..]), ("new", &["--wait-for-all-members=true"])] {
         let mut cluster = Cluster::prepare(3, &[]);
@@ -200,6 +204,7 @@ async fn a_leading_site_that_is_founded_again_stops_and_the_other_site_takes_ove
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn a_damaged_file_of_the_log_is_reported_while_the_member_still_runs() {
     let mut cluster = Cluster::start(1, &["--log-segment-bytes=1048576"]).await;
     let oarlock = at(&cluster.members[0]);

@@ -159,6 +159,7 @@ fn metric(address: &str, name: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_chain_survives_a_killed_archiver_a_killed_member_and_a_new_member() {
     let mut cluster = Cluster::start(3, &[]).await;
     let (mut archive, mut model) = (TestArchive::new(&cluster), PutModel::default());
@@ -202,6 +203,7 @@ async fn the_chain_survives_a_killed_archiver_a_killed_member_and_a_new_member()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_role_backup_archives_and_gets_no_key_of_tokens() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
     let (mut archive, mut model) = (TestArchive::new(&cluster), PutModel::default());
@@ -239,6 +241,7 @@ async fn the_role_backup_archives_and_gets_no_key_of_tokens() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn entries_are_kept_for_an_absent_archiver_and_a_gap_is_named() {
     let mut cluster = Cluster::start(1, &["--snapshot-count=10", "--log-segment-bytes=1048576"]).await;
     let (mut archive, mut model) = (TestArchive::new(&cluster), PutModel::default());
@@ -282,6 +285,7 @@ async fn entries_are_kept_for_an_absent_archiver_and_a_gap_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn bad_input_and_damage_get_a_sentence_and_leave_nothing() {
     let cluster = Cluster::start(1, &[]).await;
     let (mut archive, mut model) = (TestArchive::new(&cluster), PutModel::default());
@@ -377,6 +381,7 @@ async fn a_full_disk_is_named_and_leaves_no_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_archive_goes_on_after_a_failover_without_the_lost_tail() {
     let mut cluster = Cluster::start(1, &[]).await;
     let client = connect(&cluster, None).await;

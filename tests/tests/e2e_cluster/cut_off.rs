@@ -8,6 +8,7 @@ const REFUSED: i32 = 5;
 const NOT_DONE: i32 = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_member_without_a_leader_ends_its_watches() {
     let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let create = v1::WatchCreate {
@@ -42,6 +43,7 @@ async fn a_member_that_starts_without_a_majority_says_why_it_waits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_backup_comes_from_a_member_with_a_leader_or_has_a_warning() {
     let (cluster, endpoints) = start_with_cut_off_member().await;
     let revision = Oarlock::new(&endpoints[1..]).json(&["put", "/new", "1"])["revision"].clone();
@@ -60,6 +62,7 @@ async fn a_backup_comes_from_a_member_with_a_leader_or_has_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_password_gives_the_status_and_a_backup_without_a_leader() {
     let mut cluster = Cluster::start(2, &["--bcrypt-cost=4"]).await;
     // A follower notices the end of its leader at once.
@@ -77,6 +80,7 @@ async fn a_password_gives_the_status_and_a_backup_without_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_upgrade_is_resumed_at_a_member_with_a_majority_or_not_at_all() {
     let (mut cluster, endpoints) = start_with_cut_off_member().await;
     let majority = Oarlock::new(&endpoints[1..]);

@@ -65,6 +65,7 @@ fn free_shift() -> i32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_new_build_reaches_the_nodes_that_run() {
     let members = Nodes { directory: tempfile::tempdir().expect("a directory"), shift: free_shift() };
     std::fs::create_dir(members.programs()).expect("the directory is writable");

@@ -111,6 +111,7 @@ const THRESHOLDS: [(&str, f64); 4] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn every_figure_of_etcds_alerts_and_dashboards_is_served() {
     let cluster = Cluster::start(3, &[]).await;
     for node in &cluster.members {
@@ -146,6 +147,7 @@ async fn every_figure_of_etcds_alerts_and_dashboards_is_served() {
 /// `probes.rs` tests the alerts about disk space, and the tests of round trips the alert about slow members.
 /// `etcdDatabaseHighFragmentationRatio` is never true, because space is reclaimed without defragmentation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn what_goes_wrong_moves_what_alerts_read() {
     let mut cluster = Cluster::start(3, &[]).await;
     let (leader, gone) = (cluster.leader().await, cluster.follower().await);

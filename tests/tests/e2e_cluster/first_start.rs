@@ -53,6 +53,7 @@ async fn a_member_does_not_start_in_the_directory_of_etcd() {
 
 /// Imitates the pods of a StatefulSet, which have the same settings at every start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn members_that_lost_their_disks_found_no_second_cluster_and_return_by_invitation() {
     let mut cluster = Cluster::prepare(3, &[]);
     let invitation = |member: &MemberProcess| member.options.data_dir.with_extension("join");

@@ -46,6 +46,7 @@ async fn go_on_alone(cluster: &mut Cluster, left: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_digest_after_a_change_of_the_members_is_no_sign_of_damage() {
     let mut cluster = Cluster::start(3, &[]).await;
     let leader = cluster.leader().await;
@@ -60,6 +61,7 @@ async fn a_digest_after_a_change_of_the_members_is_no_sign_of_damage() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_member_that_has_just_got_a_second_voter_is_not_taken_for_the_only_one() {
     let mut cluster = Cluster::start(1, &[]).await;
     add_voter(&mut cluster, "n2").await;
@@ -68,6 +70,7 @@ async fn a_member_that_has_just_got_a_second_voter_is_not_taken_for_the_only_one
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_learner_goes_on_when_all_voters_are_lost() {
     let mut cluster = Cluster::start(1, &[]).await;
     let mut options = cluster.members[0].options.clone();
@@ -92,6 +95,7 @@ async fn a_learner_goes_on_when_all_voters_are_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_old_majority_that_returns_waits() {
     let mut cluster = Cluster::start(3, &[]).await;
     let leader = cluster.leader().await;

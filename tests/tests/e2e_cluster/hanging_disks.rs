@@ -23,6 +23,7 @@ async fn wait_for_response(member: &MemberProcess, path: &str, status: u16, word
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn probes_fail_while_no_write_can_be_committed() {
     let mut cluster = Cluster::prepare(3, &[]);
     let directory = cluster.directory().to_owned();

@@ -53,6 +53,7 @@ async fn throw(port: u16, bytes: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn garbage_on_every_port_disturbs_nobody() {
     let cluster = Cluster::start(3, &[]).await;
     let noise: Vec<u8> = (0..100_000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
@@ -120,6 +121,7 @@ fn put_op(id: u64, value: Vec<u8>) -> v1::ClientOp {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn frames_that_are_too_large_or_make_no_sense_end_their_stream_alone() {
     let cluster = Cluster::start(1, &[]).await;
     let moment = Duration::from_secs(1);

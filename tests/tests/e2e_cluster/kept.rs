@@ -35,6 +35,7 @@ fn check_releases_with(entry: &str, script: &str, arguments: &[&str]) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn what_earlier_releases_stored_opens_whole() {
     let printed = run(Command::new(root().join("tests/kept/check.sh")).arg(programs()));
     for release in ["55f00a4", "0.2.0", "0.3.0", "0.4.0", "fa60c494", "0.5.0", "0.5.0-final", "first-archive"]

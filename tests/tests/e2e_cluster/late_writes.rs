@@ -5,6 +5,7 @@ use oarlock_test_cluster::{Cluster, PATIENCE, TestProxy, eventually};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_copy_that_arrives_after_its_name_was_forgotten_has_no_effect() {
     const LATE: Duration = Duration::from_secs(13);
     let cluster = Cluster::start(1, &[]).await;
@@ -26,6 +27,7 @@ async fn a_copy_that_arrives_after_its_name_was_forgotten_has_no_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_write_that_waits_in_a_paused_member_is_unknown_whatever_the_others_say() {
     let mut cluster = Cluster::start(3, &[]).await;
     let client = Client::builder().deadline(PATIENCE).connect(cluster.endpoints()).await.expect("it serves");

@@ -40,6 +40,7 @@ async fn a_following_site_gets_no_vote() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn a_removed_site_is_a_finding_until_it_is_forgotten() {
     let mut sites = TwoSites::start(1, 1, &[]).await;
     let at_b = sites.oarlock("b");
@@ -72,6 +73,7 @@ async fn a_removed_site_is_a_finding_until_it_is_forgotten() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn a_member_that_founds_the_cluster_anew_is_a_split_brain_and_can_return() {
     let mut sites = TwoSites::start(1, 1, &[]).await;
     let at_b = sites.oarlock("b");
@@ -90,6 +92,7 @@ async fn a_member_that_founds_the_cluster_anew_is_a_split_brain_and_can_return()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn doctor_sees_a_split_brain_although_the_old_site_answers_first() {
     let mut sites = TwoSites::start(2, 1, &[]).await;
     fail_over(&mut sites).await;

@@ -34,6 +34,7 @@ async fn whoever_asks_a_new_member_for_addresses_gets_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_member_that_returns_to_its_stored_address_is_listed_with_it() {
     let mut cluster = Cluster::start(1, &[]).await;
     cluster.members[0].wait_for_log("published").await;

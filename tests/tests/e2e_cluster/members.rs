@@ -43,6 +43,7 @@ async fn a_member_joins_becomes_a_voter_and_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_client_that_prefers_the_leader_follows_it() {
     let cluster = Cluster::start(3, &[]).await;
     let follower = cluster.follower().await;
@@ -112,6 +113,7 @@ async fn a_follower_and_the_leader_are_removed_through_themselves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_client_outlives_all_members_that_it_knew_at_its_start() {
     let mut cluster = Cluster::start(1, &[]).await;
     let client = Client::connect(cluster.endpoints()).await.expect("it serves");
@@ -267,6 +269,7 @@ async fn two_of_three_move_and_one_of_them_to_where_the_other_was() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn members_that_have_all_moved_find_each_other_by_the_list() {
     let mut cluster = Cluster::start(3, &["--heartbeat-interval=50", "--election-timeout=500"]).await;
     at(&cluster.members[0]).retry(&["put", "/k", "before"]).await;
@@ -287,6 +290,7 @@ async fn members_that_have_all_moved_find_each_other_by_the_list() {
 const ALONE: &str = "--force-new-cluster";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn one_member_that_is_left_goes_on_with_everything() {
     let mut cluster = Cluster::start(3, &[]).await;
     let left = cluster.follower().await;

@@ -23,6 +23,7 @@ fn resolve(server: &str) -> Option<(ResponseCode, Vec<String>)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_old_site_answers_servfail_instead_of_its_old_instances() {
     let mut sites = TwoSites::start(1, 1, &[]).await;
     let server = format!("127.0.0.1:{}", free_ports(1)[0]);

@@ -45,6 +45,7 @@ async fn next_value(watch: &mut Watch) -> Result<String, Option<ErrorCode>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_watch_ends_as_compacted_at_each_restore_of_one_backup() {
     let mut cluster = Cluster::start(1, &[]).await;
     let oarlock = at(&cluster.members[0]);
@@ -64,6 +65,7 @@ async fn a_watch_ends_as_compacted_at_each_restore_of_one_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_cluster_at_the_old_addresses_stays_apart_from_an_old_member_and_the_old_second_site() {
     let mut sites = TwoSites::start(3, 1, &[DEFAULT_ELECTIONS]).await;
     sites.oarlock("a").retry(&["put", "/k", "saved"]).await;

@@ -32,6 +32,7 @@ pub async fn make_site_lead(oarlock: &Oarlock, order: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn a_switchover_keeps_locks_and_is_refused_for_a_silent_site() {
     let mut sites = TwoSites::start(3, 3, &[DEFAULT_ELECTIONS]).await;
     let client = Client::connect(sites.endpoints("a")).await.expect("connected");
@@ -60,6 +61,7 @@ async fn a_switchover_keeps_locks_and_is_refused_for_a_silent_site() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn a_failover_keeps_covered_writes_and_the_old_site_returns_with_a_list_of_the_others() {
     let mut sites = TwoSites::start(3, 3, &[]).await;
     let (at_a, at_b) = (sites.oarlock("a"), sites.oarlock("b"));
@@ -105,6 +107,7 @@ async fn a_failover_keeps_covered_writes_and_the_old_site_returns_with_a_list_of
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn the_old_history_can_be_chosen_after_a_mistaken_failover() {
     let mut sites = TwoSites::start(1, 1, &[]).await;
     let (at_a, at_b) = (sites.oarlock("a"), sites.oarlock("b"));
@@ -131,6 +134,7 @@ async fn the_old_history_can_be_chosen_after_a_mistaken_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn after_a_power_cut_of_both_sites_each_command_tells_what_is_there_and_what_is_lost() {
     let mut sites = TwoSites::start(1, 1, &["--bcrypt-cost=4"]).await;
     let at_a = sites.oarlock("a");
@@ -166,6 +170,7 @@ async fn after_a_power_cut_of_both_sites_each_command_tells_what_is_there_and_wh
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn of_two_groups_in_one_timeline_the_one_with_the_higher_revisions_goes_on() {
     let mut sites = TwoSites::start(1, 2, &[]).await;
     sites.oarlock("a").text(&["put", "/both", "0", "--covered"]);

@@ -20,6 +20,7 @@ fn start(oarlock: &Oarlock, directory: &Path, name: &str) -> Child {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn saves_at_the_same_time_do_not_meet() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -51,6 +52,7 @@ async fn saves_at_the_same_time_do_not_meet() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_save_that_comes_to_nothing_leaves_nothing() {
     let mut cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

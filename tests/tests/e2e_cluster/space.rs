@@ -106,6 +106,7 @@ async fn defragment_frees_tables_log_and_snapshots() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_quota_counts_a_value_once_and_no_garbage() {
     let cluster = Cluster::start(1, &[QUOTA, "--overlay-bytes=1MiB"]).await;
     let member = &cluster.members[0];

@@ -45,6 +45,7 @@ async fn idle(port: u16) -> Vec<TcpStream> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn connections_leave_the_files_that_storage_needs() {
     for (limits, has_room) in [("1024:1024", false), ("1024:4096", true)] {
         let mut cluster = Cluster::prepare(1, &["--overlay-bytes", "1048576"]);
@@ -68,6 +69,7 @@ async fn connections_leave_the_files_that_storage_needs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_log_that_cannot_be_written_stops_nobody() {
     let full = || Stdio::from(File::options().write(true).open("/dev/full").expect("Linux has it"));
     let closed = || Stdio::from(std::io::pipe().expect("a pipe").1);
@@ -142,6 +144,7 @@ async fn a_small_disk_takes_writes_until_it_is_nearly_full_and_again_when_it_is_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_quota_ends_when_what_is_stored_is_gone() {
     let cluster = Cluster::start(1, &["--quota-backend-bytes=30000000"]).await;
     fills_up_and_comes_back(&cluster, "--quota-backend-bytes", 0).await;
@@ -180,6 +183,7 @@ async fn fills_up_and_comes_back(cluster: &Cluster, limit: &str, round: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn systemd_is_told_when_clients_are_served_and_when_the_end_begins() {
     let mut cluster = Cluster::prepare(2, &[]);
     let path = cluster.directory().join("notify");

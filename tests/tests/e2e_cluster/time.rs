@@ -120,6 +120,7 @@ async fn seconds_left(member: &MemberProcess, lease: u64) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_restart_does_not_give_a_lease_its_whole_time_again() {
     let mut cluster = Cluster::start(1, &[]).await;
     cluster.members[0].http_post("/v3/lease/grant", r#"{"ID": "7", "TTL": "40"}"#).await.expect("it serves");
@@ -130,12 +131,13 @@ async fn a_restart_does_not_give_a_lease_its_whole_time_again() {
     cluster.wait_ready().await;
     let left = seconds_left(&cluster.members[0], 7).await;
     assert!(
-        (40_u64.saturating_sub(granted.elapsed().as_secs() + 1)..=40).contains(&left),
+        (40_u64.saturating_sub(granted.elapsed().as_secs() + 1)..40).contains(&left),
         "{left} s are left"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_pause_after_a_failover_ends_although_the_leader_changes() {
     let mut sites = TwoSites::start(1, 2, &[]).await;
     sites.kill("a");

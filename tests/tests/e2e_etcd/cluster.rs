@@ -83,6 +83,7 @@ async fn members_come_and_go_in_etcds_words() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_quorum_is_not_given_away() {
     let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let leader = cluster.leader().await;

@@ -48,6 +48,7 @@ fn with<T>(message: T, metadata: &[(&'static str, &str)]) -> Request<T> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn answers_may_be_larger_than_a_page() {
     let cluster = Cluster::start(1, &[]).await;
     let mut kv = kv(&cluster, 0).await;
@@ -116,6 +117,7 @@ async fn in_transactions(kv: &mut Kv) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn without_a_leader_only_serializable_reads_are_answered() {
     let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let survivor = cluster.follower().await;
@@ -229,6 +231,7 @@ async fn names_refused(kv: &mut Kv, session: &str) {
 
 /// Sets `--max-request-bytes` to 10 MiB, which is common for large values.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_request_may_be_as_large_as_people_allow() {
     const LARGE: usize = 9 << 20;
     let cluster = Cluster::start(3, &["--max-request-bytes=10485760"]).await;

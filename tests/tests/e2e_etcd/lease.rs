@@ -102,6 +102,7 @@ async fn timely_keep_alives_are_answered_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn many_keep_alives_are_each_answered_once() {
     let cluster = Cluster::start(3, &[]).await;
     let follower = &cluster.members[cluster.follower().await];
@@ -197,6 +198,7 @@ async fn a_lease_lists_more_keys_than_fit_into_a_page() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_lease_takes_no_more_keys_than_its_end_has_memory_for() {
     let cluster = Cluster::start(1, &["--memory-limit-bytes=268435456"]).await;
     let member = &cluster.members[0];

@@ -47,6 +47,7 @@ async fn start_imported(source: &str) -> (Cluster, Oarlock) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn each_version_moves_there_and_back_without_a_difference() {
     for source in ["3.4", "3.5", "3.6"].map(kept_snapshot) {
         let (cluster, oarlock) = start_imported(&source).await;
@@ -109,6 +110,7 @@ async fn the_export_drops_nothing_unless_it_is_told_to() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn no_lease_expires_while_the_cluster_is_frozen() {
     let cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

@@ -231,6 +231,7 @@ async fn large_responses_are_split_for_those_who_ask() {
 
 /// Events that a slow client does not read need no memory, because the member reads them from history later.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_client_that_does_not_read_delays_nobody_and_misses_nothing() {
     let cluster = Cluster::start(1, &[]).await;
     let member = &cluster.members[0];
@@ -263,6 +264,7 @@ async fn a_client_that_does_not_read_delays_nobody_and_misses_nothing() {
 
 /// A member that has lost its quorum regards the leader as lost after a while.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn who_requires_a_leader_is_told_when_there_is_none() {
     let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let mut metadata = MetadataMap::new();

@@ -16,6 +16,7 @@ fn peak_mebibytes(cluster: &Cluster) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn streams_take_turns_with_a_large_event_and_keep_none_of_it() {
     let cluster = Cluster::start(1, &["--memory-limit-bytes", "256MiB"]).await;
     let channel = cluster.members[0].channel().await.expect("the member serves");

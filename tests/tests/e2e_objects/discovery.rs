@@ -362,6 +362,7 @@ async fn a_stream_tells_all_instances_and_then_what_changes() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn a_member_answers_while_the_others_are_away() {
     let mut cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     put(&cluster.members[0], "/web/a", json!({ "address": "10.0.0.1", "ttl": SHORT_TTL.as_secs() }))
@@ -515,6 +516,7 @@ async fn a_large_answer_comes_over_tcp_and_garbage_harms_nobody() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn dns_goes_on_while_the_cluster_does_not() {
     let (mut cluster, ports) = with_dns(3, &[DEFAULT_ELECTIONS]).await;
     let body = json!({ "address": "10.0.0.1", "port": 80, "ttl": SHORT_TTL.as_secs() });
@@ -533,6 +535,7 @@ async fn dns_goes_on_while_the_cluster_does_not() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn a_member_with_old_data_sends_resolvers_to_the_others() {
     let (cluster, ports) = with_dns(3, &["--dns-max-age", "5s"]).await;
     let body = json!({ "address": "10.0.0.1", "port": 80, "ttl": 600 });

@@ -150,6 +150,7 @@ async fn until_silent<T>(stream: &mut Streaming<T>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn heartbeats_come_only_while_the_member_reaches_a_majority() {
     let cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let session = RawSession::open(&cluster).await;

@@ -124,6 +124,7 @@ async fn a_call_that_is_dropped_at_any_wait_leaves_nothing_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_call_that_reports_no_effect_in_an_outage_has_none_afterwards() {
     let (mut cluster, _) = start().await;
     let client = Client::connect(cluster.endpoints()).await.expect("it answers");

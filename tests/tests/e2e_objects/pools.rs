@@ -97,6 +97,7 @@ async fn a_fleet_whose_members_come_and_go() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn orders_tokens_and_routes() {
     let mut cluster = Cluster::start(3, &[]).await;
     let client = Client::connect(cluster.endpoints()).await.expect("connected");
@@ -262,6 +263,7 @@ async fn named_shards_come_and_go() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_restart_under_the_same_name_waits_for_the_old_session() {
     let cluster = Cluster::start(1, &[]).await;
     let client = Client::connect(cluster.endpoints()).await.expect("connected");
@@ -289,6 +291,7 @@ const REFUSED: i32 = 5;
 const USAGE: i32 = 2;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_command_line() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

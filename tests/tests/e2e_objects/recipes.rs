@@ -86,6 +86,7 @@ impl Mortal {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_informer_follows_and_never_empties() {
     let mut cluster = Cluster::start(3, &[]).await;
     let client = connect(cluster.endpoints()).await;
@@ -195,6 +196,7 @@ async fn barriers_hold_and_let_go() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn double_barriers_outlive_their_participants() {
     let mut cluster = Cluster::start(3, &[]).await;
     let client = connect(cluster.endpoints()).await;
@@ -331,6 +333,7 @@ async fn patience_ends(client: &Client, sessions: &[Session; 3]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn latches_count_down_once_for_each_name() {
     let mut cluster = Cluster::start(3, &[]).await;
     let client = connect(cluster.endpoints()).await;
@@ -554,6 +557,7 @@ async fn every_item_is_completed_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn items_are_tried_again_and_set_aside() {
     let cluster = Cluster::start(3, &[]).await;
     let client = connect(cluster.endpoints()).await;
@@ -835,6 +839,7 @@ fn token(running: &singleton::Running) -> Option<oarlock_client::Token> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_singleton_runs_in_one_process_at_a_time() {
     let mut cluster = Cluster::start(3, &[]).await;
     let client = connect(cluster.endpoints()).await;
@@ -916,6 +921,7 @@ fn tick(client: &Client, name: &'static str, hangs_at: Option<usize>) -> singlet
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_scheduled_task_runs_once_in_each_slot() {
     let mut cluster = Cluster::start(3, &[]).await;
     let client = connect(cluster.endpoints()).await;

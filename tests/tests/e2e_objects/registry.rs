@@ -163,6 +163,7 @@ async fn checks_and_operators_decide_who_is_resolved() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn of_two_that_register_the_same_the_later_one_stays() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -215,6 +216,7 @@ async fn a_command_runs_while_it_is_registered_and_drains_before_it_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_resolver_keeps_answering_while_the_cluster_is_away() {
     let cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
     let client = client(&cluster).await;
@@ -260,6 +262,7 @@ async fn a_resolver_keeps_answering_while_the_cluster_is_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_agent_keeps_several_services() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

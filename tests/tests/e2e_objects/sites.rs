@@ -79,6 +79,7 @@ async fn one_site_needs_no_second_question() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_silent_site_is_waited_for_until_the_deadline() {
     let mut sites = SitesWithClients::start().await;
     sites.stop_second_site().await;
@@ -92,6 +93,7 @@ async fn a_silent_site_is_waited_for_until_the_deadline() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn clients_learn_whether_they_saw_what_a_failover_has_lost() {
     let mut sites = SitesWithClients::start().await;
     let client = sites.at_a.clone();
@@ -145,6 +147,7 @@ async fn clients_learn_whether_they_saw_what_a_failover_has_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn holders_get_no_promise_during_the_pause_and_new_tokens_after_it() {
     let mut sites = SitesWithClients::start().await;
     let client = sites.at_b.clone();

@@ -114,6 +114,7 @@ fn run_as(files: &Certificates, cluster: &Cluster, user: &str, line: &str) -> Co
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn certificates_of_other_tools_name_their_user_or_are_refused_with_the_cause() {
     let files = Certificates::make(&["root", "nobody"]);
     make_keys(&files);

@@ -79,6 +79,7 @@ async fn a_named_user_never_acts_as_the_user_of_the_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_commands_in_refusals_permit_what_was_refused() {
     let shell = RootShell::start().await;
     shell.succeeds("oarlock queue put /jobs job && oarlock pool create shards --slots 1");

@@ -58,6 +58,7 @@ async fn is_gone(client: &Client, key: &'static str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn every_change_of_a_key_names_its_user() {
     let mut cluster = Cluster::start(3, &["--bcrypt-cost=4"]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

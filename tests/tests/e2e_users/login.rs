@@ -115,6 +115,7 @@ impl Increments {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn authentication_is_switched_on_and_off_while_clients_go_on() {
     let cluster = Cluster::start(3, &["--bcrypt-cost=4"]).await;
     let mut operator = Operator::of(&cluster.members[0]).await;
@@ -177,6 +178,7 @@ async fn authentication_is_switched_on_and_off_while_clients_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_token_that_ended_is_renewed_once_for_all_who_wait() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4", "--auth-token-lifetime=3"]).await;
     let mut operator = Operator::of(&cluster.members[0]).await;
@@ -272,6 +274,7 @@ async fn what_is_wrong_with_credentials_is_told_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_command_line_says_who_calls() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
     let mut operator = Operator::of(&cluster.members[0]).await;

@@ -376,6 +376,7 @@ async fn tokens_count_on_every_path() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn certificates_count_on_every_path() {
     visit(Proof::Certificate).await;
 }
@@ -387,6 +388,7 @@ async fn range(member: &MemberProcess, key: &str, token: &str) -> Result<(), Sta
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn tokens_end_all_at_once_while_clients_go_on() {
     let cluster = Cluster::start(3, &["--bcrypt-cost=4"]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

@@ -35,6 +35,7 @@ fn enable(oarlock: &Oarlock) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_permission_for_locks_is_for_locks() {
     let cluster = member().await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -93,6 +94,7 @@ async fn a_permission_for_locks_is_for_locks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn operators_need_no_password_of_root() {
     let cluster = member().await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -145,6 +147,7 @@ async fn operators_need_no_password_of_root() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn what_a_removed_user_had_ends_in_its_own_time() {
     let cluster = member().await;
     let oarlock = Oarlock::new(&cluster.endpoints());

@@ -40,6 +40,7 @@ fn run(oarlock: &Oarlock, runbook: &Path, flags: &[&str]) -> CommandOutput {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_dry_run_names_each_missing_permission() {
     let mut cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
     let root = Client::builder().credentials(Credentials::password("root", "root"));

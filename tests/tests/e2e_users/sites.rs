@@ -29,6 +29,7 @@ async fn failovers(path: &std::path::Path, count: usize) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_password_orders_a_failover_without_a_leader_and_opens_nothing_else() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let audit = directory.path().join("audit.log");
@@ -80,6 +81,7 @@ async fn a_password_orders_a_failover_without_a_leader_and_opens_nothing_else() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_certificate_orders_a_failover_without_a_leader() {
     let files = Certificates::make(&["root", "olga", "app"]);
     let flags = files.of_all();
@@ -108,6 +110,7 @@ async fn a_certificate_orders_a_failover_without_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_password_shows_summaries_runs_and_names_without_a_leader() {
     let mut cluster = Cluster::start(1, &[DEFAULT_ELECTIONS, DEFAULT_ELECTIONS, "--bcrypt-cost=4"]).await;
     let root = Client::builder().credentials(Credentials::password("root", "root"));

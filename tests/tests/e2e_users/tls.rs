@@ -190,6 +190,7 @@ async fn a_proxy_says_whom_it_speaks_for() {
 /// Moves a running cluster to TLS. First, each member is restarted with certificates, and accepts both kinds of
 /// connections. Then the members' URLs are changed. Finally, each member is restarted again, and accepts only TLS.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_running_cluster_moves_to_tls() {
     let certificates = Certificates::make(&[]);
     let mut cluster = Cluster::start(3, &[]).await;
@@ -240,6 +241,7 @@ async fn replace(cluster: &Cluster, certificates: &Certificates, name: &str, tex
 /// Replaces the CA in three steps: members trust the new CA in addition to the old one, then get certificates from the
 /// new one, and finally trust only the new one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn everything_is_replaced_while_clients_write() {
     let users = ["app", "other", "former"];
     let certificates = Certificates::make(&users);

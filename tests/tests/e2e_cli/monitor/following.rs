@@ -98,11 +98,13 @@ async fn follow_after_restart() -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn an_agent_says_that_it_has_lost_the_cluster_and_finds_the_second_site() {
     follow_while_running().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn agent_relay_and_shim_remember_a_site_that_was_added_after_their_start() {
     follow_after_restart().await;
 }

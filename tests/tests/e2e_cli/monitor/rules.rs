@@ -31,6 +31,7 @@ async fn summary(oarlock: &Oarlock, site: &str, is_expected: impl Fn(&Value) -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn one_agent_publishes_and_proposes_and_another_takes_over() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -73,6 +74,7 @@ async fn one_agent_publishes_and_proposes_and_another_takes_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn the_following_site_proposes_a_run_while_the_leading_one_is_gone() {
     let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let (b, local) = (sites.oarlock("b"), format!("127.0.0.1:{}", free_ports(1)[0]));

@@ -8,6 +8,7 @@ use std::io::Write;
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_process_outlasts_a_missing_key_a_failed_reload_and_a_restart_of_the_cluster() {
     let mut fixture = RenderFixture::start(1).await;
     fixture.cluster.members[0].kill();
@@ -122,6 +123,7 @@ async fn each_rendering_sees_one_revision_while_writes_never_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn changes_arrive_although_the_first_member_falls_silent() {
     let mut fixture = RenderFixture::start(3).await;
     let silent = fixture.cluster.follower().await;

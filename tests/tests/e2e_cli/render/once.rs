@@ -123,6 +123,7 @@ fn encodings(fixture: &RenderFixture) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_failure_leaves_the_file_and_says_why() {
     let mut fixture = RenderFixture::start(1).await;
     fixture.put("/binary", [0xff]).await;

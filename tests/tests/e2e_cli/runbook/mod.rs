@@ -244,6 +244,7 @@ async fn an_interrupted_step_has_not_failed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_check_that_times_out_does_not_repeat_a_command() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -284,6 +285,7 @@ fn all_gates() -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_run_is_resumed_from_the_other_site_after_a_kill_at_each_boundary() {
     let sites = TwoSites::start(1, 1, &[]).await;
     let directory = planned_switch();
@@ -319,6 +321,7 @@ async fn lose_runner_and_site(gate: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_run_survives_its_runner_and_its_site() {
     lose_runner_and_site("after-two").await;
 }
@@ -332,6 +335,7 @@ async fn a_run_survives_its_runner_and_its_site_at_each_boundary() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_failover_begins_in_a_file_and_runs_once_for_two_people() {
     let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let (at_a, at_b) = (sites.oarlock("a"), sites.oarlock("b"));

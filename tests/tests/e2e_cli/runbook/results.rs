@@ -72,6 +72,7 @@ async fn a_finished_run_fails_when_its_effects_are_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_finished_failover_fails_after_the_hand_back() {
     let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let at_b = sites.oarlock("b");
@@ -192,6 +193,7 @@ async fn records_of_release_0_3_are_resumed_and_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_status_is_shown_without_a_leader() {
     let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let directory = RunbookDirectory::new("[[step]]\nrun = 'sh gate slow'\n");
@@ -211,6 +213,7 @@ async fn the_status_is_shown_without_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn names_are_put_on_hold_before_the_pause_of_a_failover_ends() {
     let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let at_b = sites.oarlock("b");

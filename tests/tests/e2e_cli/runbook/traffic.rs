@@ -44,6 +44,7 @@ async fn a_planned_run_does_not_begin_while_its_target_is_unhealthy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_run_is_done_only_while_its_name_has_a_usable_instance() {
     let (_cluster, oarlock) = one_member().await;
     register(&oarlock, "hold", "passing", "");

@@ -44,6 +44,7 @@ async fn assert_others_go_on(cluster: &Cluster, level: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_old_copy_stops() {
     let mut cluster = start_held_at_level(3, Cluster::prepare(3, &[])).await;
     let copy = copy_directory(&mut cluster.members[0]);

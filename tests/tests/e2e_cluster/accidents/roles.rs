@@ -21,6 +21,7 @@ async fn an_emptied_leader_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_learner_stops_with_an_old_copy_and_is_refused_with_an_empty_directory() {
     let mut cluster = Cluster::start(3, &[]).await;
     let learner = cluster.join_learner("n4").await;

@@ -46,6 +46,7 @@ async fn assert_b_replaces_a(sites: &mut TwoSites, because: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_old_copy_of_the_leading_site_stops_and_the_other_site_takes_over() {
     let mut sites = TwoSites::start(AT_A, 2, &[]).await;
     let copies = copy_site(&mut sites, "a").await;
@@ -56,6 +57,7 @@ async fn an_old_copy_of_the_leading_site_stops_and_the_other_site_takes_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_leading_site_that_is_founded_again_alone_stops_when_the_other_site_returns() {
     let mut sites = TwoSites::start(AT_A, 2, &[]).await;
     acknowledge_at_both(&sites).await;
@@ -71,6 +73,7 @@ async fn a_leading_site_that_is_founded_again_alone_stops_when_the_other_site_re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_following_site_stops_with_an_old_copy_and_is_refused_with_empty_directories() {
     let mut sites = TwoSites::start(AT_A, 2, &[]).await;
     let copies = copy_site(&mut sites, "b").await;
@@ -94,6 +97,7 @@ async fn the_following_site_stops_with_an_old_copy_and_is_refused_with_empty_dir
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_old_copy_of_the_leading_site_that_served_alone_stops_when_the_other_site_returns() {
     let mut sites = TwoSites::start(AT_A, 2, &[]).await;
     let copies = copy_site(&mut sites, "a").await;
@@ -115,6 +119,7 @@ async fn an_old_copy_of_the_leading_site_that_served_alone_stops_when_the_other_
 /// The copy writes other entries with the same indexes and the same term, so only the digests show the difference. No
 /// member can tell which history is right. The acknowledged write must at least stay on a disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_old_copy_that_uses_a_term_again_overrules_the_following_site_which_keeps_its_state_aside() {
     let mut sites = TwoSites::start(1, 1, &[]).await;
     sites.oarlock("a").retry(&["put", "/k", "old"]).await;

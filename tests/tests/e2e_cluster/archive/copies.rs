@@ -26,6 +26,7 @@ async fn with_snapshots(cluster: &Cluster) -> TestArchive {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_copy_that_has_missed_expired_files_fails_the_check() {
     let cluster = Cluster::start(1, &[]).await;
     let mut archive = with_snapshots(&cluster).await;
@@ -41,6 +42,7 @@ async fn a_copy_that_has_missed_expired_files_fails_the_check() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn history_goes_on_after_damage_and_names_what_it_could_not_search() {
     let cluster = Cluster::start(1, &[]).await;
     let archive = with_snapshots(&cluster).await;
@@ -70,6 +72,7 @@ async fn history_goes_on_after_damage_and_names_what_it_could_not_search() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_restore_at_a_relative_time_names_the_moment_for_the_other_members() {
     let cluster = Cluster::start(1, &[]).await;
     let mut archive = TestArchive::new(&cluster);

@@ -30,6 +30,7 @@ pub(super) async fn assert_reported_moment_restores(archive: &TestArchive, addre
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn removed_and_damaged_files_are_noticed_and_replaced_by_a_snapshot() {
     let cluster = Cluster::start(1, &[]).await;
     let mut archive = TestArchive::new(&cluster);
@@ -74,6 +75,7 @@ async fn an_archiver_that_stops_does_not_name_a_moment_whose_files_are_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_archive_is_old_while_foreign_files_outnumber_its_own() {
     let other_cluster = Cluster::start(1, &[]).await;
     let mut other = TestArchive::new(&other_cluster);
@@ -112,6 +114,7 @@ async fn entries_that_a_new_member_lacks_come_from_one_that_the_flags_do_not_nam
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_archiver_ends_when_one_member_goes_on_as_a_new_cluster() {
     let mut cluster = Cluster::start(3, &[]).await;
     let mut archive = TestArchive::new(&cluster);

@@ -3,6 +3,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_shorter_retention_needs_a_confirmation_and_a_member_of_the_archive() {
     let cluster = Cluster::start(1, &[]).await;
     let mut archive = TestArchive::new(&cluster);

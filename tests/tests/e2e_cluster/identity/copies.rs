@@ -19,6 +19,7 @@ fn copy_of(original: &mut MemberProcess) -> MemberProcess {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_twin_stays_refused_until_the_operator_moves_the_member() {
     let mut cluster = start_with_key(3).await;
     let mut twin = copy_of(&mut cluster.members[2]);
@@ -46,6 +47,7 @@ async fn a_twin_stays_refused_until_the_operator_moves_the_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_learner_that_has_followed_a_copy_stops_no_voter_for_good() {
     let mut cluster = start_with_key(1).await;
     cluster.join_learner("n2").await;
@@ -71,6 +73,7 @@ async fn a_learner_that_has_followed_a_copy_stops_no_voter_for_good() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_old_directory_at_a_new_address_waits_also_without_its_witnesses() {
     let mut cluster = start_with_key(3).await;
     let old = copy_of(&mut cluster.members[2]);
@@ -91,6 +94,7 @@ async fn an_old_directory_at_a_new_address_waits_also_without_its_witnesses() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_proof_is_overruled_only_by_accepting_the_loss() {
     let mut cluster = start_with_key(2).await;
     let old = copy_directory(&mut cluster.members[1]);

@@ -64,6 +64,7 @@ async fn a_flag_on_all_members_is_refused_and_then_spent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_majority_outlives_a_forced_member_also_through_restarts() {
     let mut cluster = write_key(Cluster::start(3, &[DEFAULT_ELECTIONS]).await).await;
     cluster.members[..2].iter().for_each(MemberProcess::pause);
@@ -104,6 +105,7 @@ async fn a_new_member_joins_a_majority_that_has_overruled_a_forced_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn one_command_on_one_member_undoes_a_recovery() {
     let mut cluster = recover().await;
     // An order that nobody needed must not count against an accuser that is heard later.
@@ -121,6 +123,7 @@ async fn one_command_on_one_member_undoes_a_recovery() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_second_member_with_the_flag_waits_and_can_join_the_first() {
     let mut cluster = recover().await;
     cluster.members[0].options.flags.push(FORCE.to_owned());

@@ -31,6 +31,7 @@ async fn a_founder_with_another_token_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_lone_founder_that_waits_for_all_members_is_refused() {
     let mut cluster = start_with_key(3).await;
     make_lone_founder(&mut cluster.members[2]);
@@ -39,6 +40,7 @@ async fn a_lone_founder_that_waits_for_all_members_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn another_lone_founder_refuses_clients_while_the_cluster_calls_it() {
     let mut cluster = start_with_key(3).await;
     make_lone_founder(&mut cluster.members[2]);

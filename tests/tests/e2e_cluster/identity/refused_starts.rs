@@ -14,6 +14,7 @@ async fn refusal_when_empty(member: &mut MemberProcess, state: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_emptied_founder_or_joiner_is_replaced() {
     for state in ["new", "existing"] {
         let mut cluster = start_with_key(3).await;

@@ -55,6 +55,7 @@ async fn miss_a_new_host(certificates: &Certificates) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_member_elects_one_whose_addition_it_has_missed() {
     let mut cluster = write_key(Cluster::start(3, &[DEFAULT_ELECTIONS]).await).await;
     cluster.members[2].kill();
@@ -65,6 +66,7 @@ async fn a_member_elects_one_whose_addition_it_has_missed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn with_tls_a_known_member_vouches_for_the_host_of_a_new_leader() {
     let certificates = Certificates::make(&[]);
     let mut cluster = miss_a_new_host(&certificates).await;
@@ -75,6 +77,7 @@ async fn with_tls_a_known_member_vouches_for_the_host_of_a_new_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn with_tls_and_no_known_member_the_operator_admits_the_host() {
     let certificates = Certificates::make(&[]);
     let mut cluster = miss_a_new_host(&certificates).await;

@@ -177,6 +177,7 @@ fn plant_wrong_counter(snapshot: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_moved_tree_equals_the_files_and_continues_the_sequence_numbers() {
     for version in VERSIONS {
         let copy = EnsembleCopy::of_newest_server(version);

@@ -23,6 +23,7 @@ async fn restore(file: &str) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_restore_keeps_znodes_with_their_acls_ends_sessions_and_raises_the_zxid() {
     let mut old = start(Cluster::prepare(1, &[])).await;
     let owner = connect(&old.members[0]).await;

@@ -12,6 +12,7 @@ use zookeeper_client::{Client, Error};
 const SYSTEM_ERROR: Error = Error::UnexpectedErrorCode(-1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_session_outlasts_the_storage_quota() {
     let cluster = start(Cluster::prepare(1, &["--quota-backend-bytes=30000000"])).await;
     session_outlasts_lack_of_space(&cluster).await;

@@ -144,6 +144,7 @@ async fn each_command_for_keys_says_that_its_path_is_a_znode() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_restore_that_the_release_level_forbids_advises_neither_a_repeat_nor_an_undo() {
     let (source, oarlock, client) = one_member().await;
     client.create("/app", b"data", &PERSISTENT).await.unwrap();

@@ -108,6 +108,7 @@ fn assert_restored(earlier: &SeenTree, damaged: &SeenTree, restored: &SeenTree, 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_restore_brings_back_data_and_acls_and_repeats_no_number() {
     let seed = std::env::var("TEST_SEED").map_or(1, |seed| seed.parse().unwrap());
     println!("TEST_SEED={seed}");

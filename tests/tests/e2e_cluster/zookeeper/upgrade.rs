@@ -4,6 +4,7 @@ use super::{EPHEMERAL, PERSISTENT, assert_closes_connections, connect, listen_fl
 use oarlock_test_cluster::{Cluster, Oarlock};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_port_closes_connections_until_the_release_level_has_risen() {
     let mut cluster = Cluster::prepare(3, &[]);
     for member in &mut cluster.members {

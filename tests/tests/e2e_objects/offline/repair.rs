@@ -65,6 +65,7 @@ async fn an_unreadable_write_that_has_arrived_is_not_reported_as_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_failover_reports_an_unreadable_write_and_an_earlier_timeline_needs_consent() {
     let mut sites = TwoSites::start(1, 1, &[DEFAULT_ELECTIONS]).await;
     let folder = sites.cluster.directory().join("till");

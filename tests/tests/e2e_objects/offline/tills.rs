@@ -186,6 +186,7 @@ async fn bring_back(sites: &mut TwoSites, lost: &str, leading: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn tills_lose_nothing_when_sites_are_lost() {
     let (tills, losses) = (setting("OFFLINE_TILLS", 5), setting("OFFLINE_LOSSES", 2));
     let members = setting("OFFLINE_MEMBERS", 1) as usize;

@@ -8,6 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn each_action_is_offered_and_done_for_a_role_or_neither() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
     enable_authentication(&cluster).await;

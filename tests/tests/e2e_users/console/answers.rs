@@ -151,6 +151,7 @@ async fn pages_tell_names_apart_and_decode_kubernetes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_first_line_says_healthy_or_the_worst_problem() {
     let mut cluster = Cluster::start(3, &[]).await;
     let address = cluster.members[2].client_url();

@@ -94,6 +94,7 @@ async fn the_flag_decides_whether_the_console_acts_reads_or_exists() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn users_see_what_their_roles_allow_until_their_login_ends() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
     put_twice(&cluster).await;

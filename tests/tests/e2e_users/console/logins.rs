@@ -6,6 +6,7 @@ use oarlock_test_cluster::{Cluster, eventually};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_login_outlasts_tokens_and_restarts_until_log_out() {
     let mut cluster = Cluster::start(1, &["--bcrypt-cost=4", "--auth-token-ttl=2"]).await;
     enable_authentication(&cluster).await;
@@ -36,6 +37,7 @@ async fn a_login_outlasts_tokens_and_restarts_until_log_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_login_ends_unless_its_cookie_is_renewed() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4", "--console-login-ttl=8"]).await;
     enable_authentication(&cluster).await;

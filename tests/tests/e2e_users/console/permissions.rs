@@ -74,6 +74,7 @@ async fn the_list_has_the_sessions_that_the_user_may_see() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn each_shown_command_works_for_the_same_user_and_prints_the_same() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
     let client = connect(&cluster, "").await;

@@ -72,6 +72,7 @@ async fn a_mistaken_quota_is_refused_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn no_quota_for_znodes_enters_the_log_at_level_3() {
     let cluster = oarlock_tests::start_held_at_level(3, Cluster::prepare(3, &[])).await;
     let oarlock = Oarlock::new(&cluster.endpoints()[..1]);

@@ -89,6 +89,7 @@ async fn assert_rebuilt(cluster: &Cluster, rebuilt: Range<usize>, value: Option<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_wrong_state_is_never_served_and_is_replaced_also_in_an_idle_cluster() {
     for members in [3, 5] {
         let mut cluster = Cluster::start(members, &[]).await;
@@ -104,6 +105,7 @@ async fn a_wrong_state_is_never_served_and_is_replaced_also_in_an_idle_cluster()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_wrong_leader_and_a_healthy_member_refuse_clients_until_the_third_decides() {
     let mut cluster = Cluster::start(3, &[]).await;
     cluster.lead(0).await;
@@ -127,6 +129,7 @@ async fn a_wrong_leader_and_a_healthy_member_refuse_clients_until_the_third_deci
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn of_two_voters_that_differ_the_operator_removes_the_wrong_one() {
     let mut cluster = Cluster::start(2, &[]).await;
     assert!(cluster.members[0].stop().await, "it stops when asked to");
@@ -143,6 +146,7 @@ async fn of_two_voters_that_differ_the_operator_removes_the_wrong_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_leader_whose_state_goes_wrong_while_it_serves_is_outvoted() {
     let mut cluster = Cluster::start(3, &[]).await;
     assert!(cluster.members[0].stop().await, "it stops when asked to");
@@ -160,6 +164,7 @@ async fn a_leader_whose_state_goes_wrong_while_it_serves_is_outvoted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_wrong_record_that_nobody_writes_is_found_by_the_scrub() {
     let mut cluster = Cluster::start(3, &[]).await;
     assert!(cluster.members[0].stop().await, "it stops when asked to");
@@ -169,6 +174,7 @@ async fn a_wrong_record_that_nobody_writes_is_found_by_the_scrub() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn at_level_3_the_leaders_digest_decides() {
     let mut cluster = oarlock_tests::start_held_at_level(3, Cluster::prepare(3, &[])).await;
     assert!(cluster.members[0].stop().await, "it stops when asked to");

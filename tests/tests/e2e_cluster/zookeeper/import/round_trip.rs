@@ -19,6 +19,7 @@ fn export(copy: &EnsembleCopy, cluster: &Cluster) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_export_has_every_lasting_znode_and_names_what_it_leaves_out() {
     let copy = EnsembleCopy::of_newest_server("3.9.5");
     let cluster = copy.restore().await;

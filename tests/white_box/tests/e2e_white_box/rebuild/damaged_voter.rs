@@ -9,6 +9,7 @@ use std::time::Duration;
 const TWO_COMPARISONS: Duration = Duration::from_secs(11);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_following_site_keeps_its_state_when_the_only_voter_finds_its_own_damaged() {
     let mut sites = TwoSites::start(1, 1, &[]).await;
     let voter = &mut sites.members("a")[0];

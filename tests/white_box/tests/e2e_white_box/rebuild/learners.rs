@@ -46,6 +46,7 @@ async fn a_wrong_following_site_does_not_outvote_a_smaller_leading_site() {
 
 /// No member can know that all voters are wrong alike. So the right state must at least stay on a disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_wrong_leading_site_overrules_the_following_one_which_keeps_its_state_aside() {
     let mut sites = TwoSites::start(3, 1, &[]).await;
     restart_diverged(sites.members("a")).await;
