@@ -4,14 +4,11 @@
 use crate::program::Program;
 use crate::stage::{CENTS, FORGETFUL, ROOT, Stage, words};
 use oarlock_atomic::Answer;
+use oarlock_test_cluster::PATIENCE;
 use oarlock_transfers::point::Point;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
-
-/// Maximum time for which a branch may stay in doubt after its coordinator has died, or after a database or a leader
-/// has returned.
-const DOUBT_MAX: Duration = Duration::from_secs(10);
 
 /// Process or server that is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +43,10 @@ pub async fn column(stage: &mut Stage, resolvers: &[Program], victim: Victim, fi
     for (account, point) in (first..).zip(Point::ALL) {
         // A transaction reaches this point only if its decision is forgotten soon.
         let root = if point == Point::Forgetting { FORGETFUL } else { ROOT };
-        let further = words(&format!("--account={account} --cents={CENTS} --stop={point}"));
+        // All coordinators start at once, and none of them is meant to give up a call.
+        let timeout = PATIENCE.as_secs();
+        let further =
+            words(&format!("--account={account} --cents={CENTS} --stop={point} --timeout={timeout}s"));
         let program = stage.program("coordinate", root, &further);
         cells.push(Cell { point, root, id: String::new(), program });
     }
@@ -97,7 +97,7 @@ async fn strike(stage: &mut Stage, victim: Victim, cells: &mut [Cell]) -> Instan
             let server = if victim == Victim::Bank { &mut stage.bank } else { &mut stage.shop };
             block_in_place(|| server.kill());
             go_on(cells).await;
-            // Wait until each coordinator has noticed the failure.
+            // The outage lasts, so that coordinators meet it. Any outcome of that race must pass.
             tokio::time::sleep(Duration::from_secs(1)).await;
             block_in_place(|| server.start());
             Instant::now()
@@ -125,7 +125,6 @@ async fn judge(stage: &Stage, victim: Victim, cell: &Cell, since: Instant) -> Ce
     let in_doubt = stage.doubts.after(since, &cell.id);
     let ended = CellResult { row: cell.point.to_string(), answer, in_doubt };
     let what = format!("{victim:?} killed at {ended:?}: {:?}", cell.program.said);
-    assert!(in_doubt < DOUBT_MAX, "{what}");
     if cell.point.is_decided() {
         assert_eq!(answer, Answer::Committed, "{what}");
     } else if victim == Victim::Coordinator {

@@ -20,17 +20,35 @@ use std::time::{Duration, Instant};
 
 /// Number of accounts for each column of the table.
 const COLUMN: u32 = 16;
+/// Maximum time for which a branch may stay in doubt after its coordinator has died, or after a database or a leader
+/// has returned.
+const DOUBT_MAX: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a database or a broker"]
 async fn everybody_dies_at_every_step() {
+    kill_at_every_step().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine for minutes: make atomic"]
+async fn no_kill_leaves_a_branch_in_doubt_for_long() {
+    for (victim, results) in kill_at_every_step().await {
+        for result in results {
+            assert!(result.in_doubt < DOUBT_MAX, "{victim} killed at {result:?}");
+        }
+    }
+}
+
+/// Kills each victim at each step, and checks the outcomes. Returns the results by victim.
+async fn kill_at_every_step() -> Vec<(String, Vec<CellResult>)> {
     let victims = [
         ("the coordinator", Victim::Coordinator),
         ("PostgreSQL", Victim::Bank),
         ("MariaDB", Victim::Shop),
         ("Oarlock's leader", Victim::Leader),
     ];
-    let Some(mut stage) = Stage::open(COLUMN * (victims.len() as u32 + 1)).await else { return };
+    let Some(mut stage) = Stage::open(COLUMN * (victims.len() as u32 + 1)).await else { return Vec::new() };
     let resolvers = [stage.resolver(ROOT).await, stage.resolver(FORGETFUL).await];
     let mut columns = Vec::new();
     let mut first = 0;
@@ -41,8 +59,11 @@ async fn everybody_dies_at_every_step() {
     println!("{}", table("killed at", &columns));
     drop(resolvers);
     let resolver = the_resolver_dies(&stage, first).await;
-    println!("\n{}", table("resolver", &[("killed there".to_owned(), resolver)]));
+    println!("\n{}", table("resolver", &[("killed there".to_owned(), resolver.clone())]));
     assert_eq!(stage.operator(ROOT).damage().await.expect("Oarlock serves"), []);
+
+    columns.push(("the resolver".to_owned(), resolver));
+    columns
 }
 
 /// Kills a resolver at each moment of its work, after the coordinator, so that another resolver takes over.
@@ -61,7 +82,6 @@ async fn the_resolver_dies(stage: &Stage, first: i32) -> Vec<CellResult> {
         let in_doubt = stage.doubts.after(since, &id);
         let answer = stage.outcome(ROOT, &id).await;
         drop(successor);
-        assert!(in_doubt < Duration::from_secs(10), "{moment}: {in_doubt:?}");
         let expected = if point.is_decided() { Answer::Committed } else { Answer::Aborted };
         assert_eq!(answer, expected, "{moment}");
         ended.push(CellResult { row: moment.to_string(), answer, in_doubt });
@@ -86,7 +106,7 @@ async fn stand(stage: &Stage, further: &str) -> (Program, String) {
 
 /// A frozen coordinator continues after its session has ended, and must not decide anything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a database or a broker"]
+#[ignore = "needs a quiet machine"]
 async fn a_frozen_coordinator_decides_nothing() {
     let Some(stage) = Stage::open(2).await else { return };
     let _resolver = stage.resolver(ROOT).await;
@@ -99,7 +119,7 @@ async fn a_frozen_coordinator_decides_nothing() {
     coordinator.go().await;
     let answer = coordinator.says("answer").await;
     println!("rolled back {in_doubt:?} after the coordinator froze; it was told: {answer}");
-    assert!(in_doubt < Duration::from_secs(10), "{in_doubt:?}");
+    assert!(in_doubt < DOUBT_MAX, "{in_doubt:?}");
     assert!(!answer.starts_with("committed"), "{answer}");
     assert_eq!(stage.outcome(ROOT, &id).await, Answer::Aborted);
     assert_eq!(stage.balances().await[0].moved(), Some(0));

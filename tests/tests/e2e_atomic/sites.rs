@@ -32,8 +32,9 @@ async fn no_transfer_ends_half_done_when_sites_change() {
     let b = stage.cluster.add_second_site(&stage.client).await;
     switchovers_change_nothing(&stage).await;
 
-    // This coordinator sees nothing that the failover loses, so its session could go on.
-    let (mut survivor, open) = stand(&stage, "--account=2 --stop=prepared").await;
+    // This coordinator sees nothing that the failover loses, so its session could go on. Its deadline must
+    // outlast the failover.
+    let (mut survivor, open) = stand(&stage, "--account=2 --stop=prepared --deadline=2m").await;
     stage.client.put("/marker", "").covered().await.expect("both sites serve");
     stage.cluster.members[b].kill();
     // Payments go on without the second site. The failover loses the decisions on these two.

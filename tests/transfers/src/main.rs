@@ -55,6 +55,12 @@ struct Root {
     /// Decisions are forgotten so long after the last branch has ended. Default: the root's.
     #[arg(long, value_parser = humantime::parse_duration)]
     forget_after: Option<Duration>,
+    /// A transaction is rolled back if it has no decision after this time. Default: the root's.
+    #[arg(long, value_parser = humantime::parse_duration, conflicts_with = "forget_after")]
+    deadline: Option<Duration>,
+    /// How long a call to Oarlock is repeated.
+    #[arg(long, value_parser = humantime::parse_duration, default_value = "10s")]
+    timeout: Duration,
 }
 
 #[derive(Args)]
@@ -117,11 +123,14 @@ impl Root {
     async fn client(&self, endpoints: &[String]) -> Result<Client, AnyError> {
         // With proxies, the client must not learn the members' own addresses, which would bypass them.
         let is_direct = endpoints == self.endpoints;
-        let builder = Client::builder().deadline(Duration::from_secs(10)).discover(is_direct);
+        let builder = Client::builder().deadline(self.timeout).discover(is_direct);
         Ok(builder.connect(endpoints.iter().cloned()).await?)
     }
 
     fn settings(&self) -> Option<Settings> {
+        if let Some(deadline) = self.deadline {
+            return Some(Settings::default().with_deadline(deadline));
+        }
         let forget_after = self.forget_after?;
         let (young, forget_every) = (forget_after / 2, forget_after / 4);
         Some(Settings { forget_after, young, forget_every, ..Settings::default() })
