@@ -1,8 +1,8 @@
 """Starts and stops `oarlockd` members on loopback, for tests and benchmarks in Python.
 
-A script adds this folder to `sys.path`, and imports `members`. Most tests need only `LocalCluster`:
+A script adds this folder to `sys.path`, and imports `members`. Most tests need only `SteadyCluster`:
 
-    with LocalCluster(programs, 3) as cluster:
+    with SteadyCluster(programs, 3) as cluster:
         endpoints = [member.url for member in cluster.members.values()]
 
 Benchmarks that compare Oarlock with etcd or ZooKeeper start all three with tests/conformance/cluster.sh instead.
@@ -23,12 +23,17 @@ from pathlib import Path
 from typing import Self, TypeVar
 
 HOST = "127.0.0.1"
-# Default limit in seconds for a wait, and for one request.
-TIMEOUT = 60
+# Seconds after which a wait or a request counts as hanging. A healthy run on a busy machine stays far below it.
+TIMEOUT = 120
 
 Result = TypeVar("Result")
 # Flags of `oarlockd` by name, without the leading dashes. The value None omits a flag.
 Flags = Mapping[str, str | int | Path | None]
+
+# With this election timeout, a stall of a busy machine changes no leader. A leader that is killed is still replaced at once.
+STEADY_ELECTIONS: Flags = {"election-timeout": 10_000}
+# The election timeout that users get, for tests about a silent member or a lost quorum.
+DEFAULT_ELECTIONS: Flags = {"election-timeout": None}
 
 
 class WaitTimeout(AssertionError):
@@ -134,6 +139,7 @@ class Member:
 
     def __init__(self, processes: Processes, programs: Path, name: str, data: Path, port: int, peer_port: int) -> None:
         self.processes = processes
+        self.programs = programs
         self.name = name
         self.data = data
         self.port = port
@@ -208,6 +214,11 @@ class Member:
         except OSError:
             return False
 
+    def has_risen(self) -> bool:
+        """Returns whether the member works at the release level of its program. Needs access without TLS and login."""
+        command = [str(self.programs / "oarlock"), f"--config-file={os.devnull}", f"--endpoints={self.url}", "upgrade"]
+        return "the highest" in subprocess.run(command, env={}, capture_output=True, text=True, check=False).stdout
+
 
 class LocalCluster:
     """Members n1, n2, ... on free ports. They are ready inside a `with` block, and killed and deleted at its end."""
@@ -231,7 +242,7 @@ class LocalCluster:
         try:
             for member in self.members.values():
                 member.start()
-            wait_until(lambda: all(member.is_ready() for member in self.members.values()), "the members")
+            self.wait_until_ready()
         except BaseException:
             self.__exit__()
             raise
@@ -240,3 +251,17 @@ class LocalCluster:
     def __exit__(self, *_exception: object) -> None:
         self.processes.kill_all()
         self._temporary.cleanup()
+
+    def wait_until_ready(self) -> None:
+        wait_until(lambda: all(member.is_ready() for member in self.members.values()), "the members")
+
+
+class SteadyCluster(LocalCluster):
+    """A cluster that is at its release level inside a `with` block. Its leader stays, unless `flags` has DEFAULT_ELECTIONS."""
+
+    def __init__(self, programs: str | Path, count: int, flags: Flags | None = None) -> None:
+        super().__init__(programs, count, {**STEADY_ELECTIONS, **(flags or {})})
+
+    def wait_until_ready(self) -> None:
+        super().wait_until_ready()
+        wait_until(lambda: all(member.has_risen() for member in self.members.values()), "the release level")

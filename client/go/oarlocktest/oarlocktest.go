@@ -11,6 +11,7 @@ package oarlocktest
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,7 +19,11 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
 	"oarlock.test/oarlock.git/client/go/oarlock"
+	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
 
 // Timeout limits every wait of this package. It is long enough for a loaded machine.
@@ -63,7 +68,32 @@ func Start(t testing.TB) *Cluster {
 	if !ok {
 		t.Fatalf("oarlock dev printed %q: %v", line, err)
 	}
-	return &Cluster{Endpoint: endpoint, t: t}
+	cluster := &Cluster{Endpoint: endpoint, t: t}
+	cluster.waitForReleaseLevel()
+	return cluster
+}
+
+// waitForReleaseLevel waits until the cluster has all features of its program, which is a moment after its first election.
+func (c *Cluster) waitForReleaseLevel() {
+	c.t.Helper()
+	conn := c.dial()
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
+	defer cancel()
+
+	WaitFor(c.t, "the release level", func() bool {
+		status, err := pb.NewMaintenanceClient(conn).Status(ctx, new(pb.StatusRequest))
+		return err == nil && status.GetUpgrade().GetLevel() == status.GetUpgrade().GetProgramLevel()
+	})
+}
+
+func (c *Cluster) dial() *grpc.ClientConn {
+	c.t.Helper()
+	conn, err := grpc.NewClient(strings.TrimPrefix(c.Endpoint, "http://"), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return conn
 }
 
 func newCommand(args ...string) *exec.Cmd {

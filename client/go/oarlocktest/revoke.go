@@ -3,10 +3,6 @@ package oarlocktest
 import (
 	"context"
 	"fmt"
-	"strings"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
@@ -15,10 +11,7 @@ import (
 // once, and they hear of the loss a moment later. Authentication must be off.
 func (c *Cluster) RevokeLock(name string) {
 	c.t.Helper()
-	conn, err := grpc.NewClient(strings.TrimPrefix(c.Endpoint, "http://"), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	conn := c.dial()
 	defer conn.Close()
 	locks := pb.NewLocksClient(conn)
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)

@@ -11,14 +11,15 @@ import textwrap
 import unittest
 from pathlib import Path
 
-from members import LocalCluster, wait_until
+import members
+from members import SteadyCluster, wait_until
 
 import oarlock
 
 from . import PROJECT
 
-# Limit for everything that should happen soon. It is long, because the machine may be overloaded.
-TIMEOUT = 60
+# Timeout of calls and sessions. It equals that of `wait_until`, so the end of a session cannot satisfy a wait.
+TIMEOUT = members.TIMEOUT
 if "TEST_PROGRAMS" not in os.environ:
     raise RuntimeError("these tests need a member: run `make test-clients`, or set TEST_PROGRAMS to oarlockd's folder")
 PROGRAMS = Path(os.environ["TEST_PROGRAMS"])
@@ -26,7 +27,7 @@ PROGRAMS = Path(os.environ["TEST_PROGRAMS"])
 
 @functools.cache
 def endpoint() -> str:
-    cluster = LocalCluster(PROGRAMS, 1).__enter__()
+    cluster = SteadyCluster(PROGRAMS, 1).__enter__()
     atexit.register(cluster.__exit__)
     return cluster.members["n1"].url
 
@@ -81,7 +82,7 @@ class OutageTest(unittest.TestCase):
     """A test with a member of its own, which it may stop."""
 
     def setUp(self) -> None:
-        self.member = self.enterContext(LocalCluster(PROGRAMS, 1)).members["n1"]
+        self.member = self.enterContext(SteadyCluster(PROGRAMS, 1)).members["n1"]
         self.client = self.new_client()
 
     def new_client(self, session_timeout: float = TIMEOUT) -> oarlock.Client:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from members import LocalCluster, wait_until
+from members import SteadyCluster, wait_until
 
 import oarlock
 from oarlock._binding import ClusterBinding, ClusterIdentity, EndpointAnswer
@@ -216,7 +216,7 @@ class AddressTest(unittest.TestCase):
 @unittest.skipUnless("OARLOCK_PREVIOUS" in os.environ, "OARLOCK_PREVIOUS names the oarlockd of the previous release")
 class PreviousReleaseTest(unittest.TestCase):
     def test_member_of_the_previous_release_is_used(self) -> None:
-        cluster = LocalCluster(PROGRAMS, 1)
+        cluster = SteadyCluster(PROGRAMS, 1)
         member = cluster.members["n1"]
         member.command = [Path(os.environ["OARLOCK_PREVIOUS"])]
         with cluster, oarlock.Client(member.url, timeout=TIMEOUT) as client, client.lock("lock") as lock:

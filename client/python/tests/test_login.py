@@ -8,7 +8,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
-from members import LocalCluster, wait_until
+from members import SteadyCluster, wait_until
 
 import oarlock
 from oarlock._call import FIRST_ATTEMPT
@@ -42,7 +42,7 @@ class PasswordTest(unittest.TestCase):
         self.assertEqual(len(jobs), 1)
 
     def logged_in_client(self) -> oarlock.Client:
-        cluster = self.enterContext(LocalCluster(PROGRAMS, 1))
+        cluster = self.enterContext(SteadyCluster(PROGRAMS, 1))
         url = cluster.members["n1"].url
         run_oarlock(url, "auth", "add", "root", "--role=root", "--new-password-file=-", stdin="secret")
         run_oarlock(url, "auth", "enable")
@@ -93,7 +93,7 @@ class PasswordTest(unittest.TestCase):
         self.assertNotEqual(transport.login.token, "expired")
 
     def test_streams_and_departures_wait_for_the_new_password_file(self) -> None:
-        cluster = self.enterContext(LocalCluster(PROGRAMS, 1))
+        cluster = self.enterContext(SteadyCluster(PROGRAMS, 1))
         url = cluster.members["n1"].url
         run_oarlock(url, "auth", "add", "root", "--role=root", "--new-password-file=-", stdin="the old password")
         run_oarlock(url, "auth", "enable")

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest import mock
 
-from members import LocalCluster, wait_until
+from members import DEFAULT_ELECTIONS, SteadyCluster, wait_until
 
 import oarlock
 from oarlock._concurrency import now
@@ -76,7 +76,7 @@ def _time_out(deadline: float) -> None:
 
 class MinorityTest(unittest.TestCase):
     def test_stale_reads_need_no_majority(self) -> None:
-        member, other = self.enterContext(LocalCluster(PROGRAMS, 2)).members.values()
+        member, other = self.enterContext(SteadyCluster(PROGRAMS, 2, DEFAULT_ELECTIONS)).members.values()
         client = self.enterContext(oarlock.Client(member.url, timeout=TIMEOUT, discover=False))
         client.put("/key", "value")
         client.get("/key")

@@ -4,7 +4,7 @@ import threading
 import time
 import unittest
 
-from members import LocalCluster, wait_until
+from members import DEFAULT_ELECTIONS, SteadyCluster, wait_until
 
 import oarlock
 from oarlock._errors import from_details, is_paused
@@ -49,7 +49,7 @@ class RetryTest(OutageTest):
 class MinorityTest(unittest.TestCase):
     def test_outage_is_reported_and_all_views_resume(self) -> None:
         # The other member stays. It still accepts watches, which must not count as the end of the outage.
-        member, other = self.enterContext(LocalCluster(PROGRAMS, 2)).members.values()
+        member, other = self.enterContext(SteadyCluster(PROGRAMS, 2, DEFAULT_ELECTIONS)).members.values()
         client = self.enterContext(oarlock.Client([member.url, other.url], timeout=TIMEOUT, session_timeout=TIMEOUT))
         caches = [client.cache("/") for _ in range(20)]
         self.assertEqual(client.health().session, "none")

@@ -7,7 +7,7 @@ from typing import Any
 
 from suite.actor import Actor
 from suite.catalog import Sharing, scenario
-from suite.clusters import ApiError, Cluster, DuringUpgrade, SingleMember
+from suite.clusters import ApiError, Cluster, DuringUpgrade, SingleMember, WithShortElections
 from suite.drivers import RUST
 from suite.neighborhoods import TwoSites
 from suite.places import AtFollowingSite, BehindBalancer, Place
@@ -47,7 +47,7 @@ async def locks_and_watches_survive_a_killed_leader(play: Play) -> None:
     await second.returns()
 
 
-@scenario(Cluster, Sharing.OWN_CLUSTER, is_slow=True)
+@scenario(WithShortElections, Sharing.OWN_CLUSTER, is_slow=True)
 async def without_a_quorum_locks_are_lost_and_waiters_wait(play: Play) -> None:
     def kill_two() -> None:
         play.cluster.members["n2"].kill()

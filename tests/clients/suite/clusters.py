@@ -16,13 +16,14 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Protocol, TypeVar
 
-from members import HOST, TIMEOUT, Member, Processes, ReservedPort, loopback_url, wait_until
+from members import HOST, STEADY_ELECTIONS, TIMEOUT, Flags, Member, Processes, ReservedPort, loopback_url, wait_until
 
 from .obstacles import DNS_NAME
 from .trace import Json, ScenarioFailure
 
-# The timeout is so long that a loaded machine causes no election.
-MEMBER_FLAGS = {"election-timeout": 3000, "heartbeat-interval": 500, "bcrypt-cost": 4}
+MEMBER_FLAGS = {"heartbeat-interval": 500, "bcrypt-cost": 4}
+# For scenarios that wait until a member counts as silent, or for an election after a lost quorum.
+SHORT_ELECTIONS: Flags = {"election-timeout": 3000}
 
 
 class Closeable(Protocol):
@@ -45,6 +46,7 @@ class Cluster:
     requirement: str | None = None
     # The reason why the cluster cannot be put into another place than `direct`.
     fixed_place: str | None = None
+    elections = STEADY_ELECTIONS
     PASSWORD = "pässword with: spaces"
 
     def __init__(self, programs: Path) -> None:
@@ -147,7 +149,7 @@ class Cluster:
             if name in self.members:
                 continue
             member = Member(self._processes, self.programs, name, self.folder / name, self.reserve_port(), self.reserve_port())
-            member.flags = MEMBER_FLAGS
+            member.flags = {**MEMBER_FLAGS, **self.elections}
             if ports := self.advertised_ports():
                 urls = ",".join(f"{self.scheme}://{HOST}:{port}" for port in ports)
                 member.flags = {**member.flags, "advertise-client-urls": urls}
@@ -212,6 +214,10 @@ class Cluster:
 
     def wait_for_release_level(self) -> None:
         wait_until(lambda: "the highest" in self.oarlock("upgrade"), "the release level", interval=0.3, retry_on=(ApiError,))
+
+
+class WithShortElections(Cluster):
+    elections = SHORT_ELECTIONS
 
 
 class SingleMember(Cluster):

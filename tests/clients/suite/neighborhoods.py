@@ -4,7 +4,7 @@ import os
 
 from members import loopback_url
 
-from .clusters import Cluster, SingleMember
+from .clusters import Cluster, SingleMember, WithShortElections
 from .obstacles import BlackHole, Relay
 
 OWN_SURROUNDINGS = "its cluster has surroundings of its own"
@@ -66,7 +66,7 @@ class BehindFirewall(SingleMember):
         super().start()
 
 
-class TwoSites(Cluster):
+class TwoSites(WithShortElections):
     """The leading site has the member n1, and the site b has b1."""
 
     fixed_place = OWN_SURROUNDINGS
