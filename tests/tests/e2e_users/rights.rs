@@ -326,6 +326,7 @@ walks! {
     certificates_count_in_every_call_in_json: Json, Certificate;
     #[ignore = "takes long"]
     a_token_wins_over_roots_certificate_in_every_call: Grpc, Both;
+    #[ignore = "takes long"]
     a_token_wins_over_roots_certificate_in_json: Json, Both;
 }
 

@@ -25,7 +25,7 @@ async fn recover() -> Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flag_is_refused_also_if_only_the_log_has_the_others_addresses() {
-    let mut cluster = start_with_key(3).await;
+    let mut cluster = write_key(Cluster::start(3, &[DEFAULT_ELECTIONS]).await).await;
     for (position, port) in free_ports(2).into_iter().enumerate() {
         cluster.members[position].kill();
         cluster.members[position].options.peer_port = port;
