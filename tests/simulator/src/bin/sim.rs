@@ -146,14 +146,14 @@ fn shorten(args: &Args, seed: u64) -> ExitCode {
 }
 
 /// Plants the bug with this name, or each one in turn for `all`, and runs seeds until a check finds it. Fails if no
-/// check finds it.
+/// check finds it, or not the one that is expected to.
 #[cfg(feature = "plant")]
 fn hunt(name: &str, first: u64, args: &Args) -> ExitCode {
     use oarlock_simulator::sim::plants;
     const SEEDS_MAX: u64 = 500;
-    let wanted: Vec<_> = plants::ALL.iter().filter(|plant| name == "all" || name == plant.name).collect();
+    let wanted: Vec<_> = plants::all().filter(|plant| name == "all" || name == plant.name).collect();
     if wanted.is_empty() {
-        let names: Vec<&str> = plants::ALL.iter().map(|plant| plant.name).collect();
+        let names: Vec<&str> = plants::all().map(|plant| plant.name).collect();
         eprintln!("there is no plant {name}; there are: {}", names.join(", "));
         return ExitCode::from(2);
     }
@@ -165,7 +165,8 @@ fn hunt(name: &str, first: u64, args: &Args) -> ExitCode {
         let row = format!("| {} | {} | {} |", plant.name, plant.area, plant.what);
         let Some(caught) = plants::hunt(plant, first, SEEDS_MAX, args.trace) else {
             escaped.fetch_add(1, Relaxed);
-            return println!("{row} NOT CAUGHT | {SEEDS_MAX} | |");
+            let expected = plant.expected_check().unwrap_or("any check");
+            return println!("{row} NOT CAUGHT by {expected} | {SEEDS_MAX} | |");
         };
         println!("{row} {} | {} | {:.1} |", caught.by, caught.seeds, caught.seconds);
         eprintln!("{}: seed {}: {}", plant.name, first + caught.seeds - 1, caught.what);
@@ -196,7 +197,7 @@ fn list() {
     #[cfg(feature = "plant")]
     {
         text += "\n| plant | area | what it breaks | hunted by |\n| --- | --- | --- | --- |\n";
-        for plant in &oarlock_simulator::sim::plants::ALL {
+        for plant in oarlock_simulator::sim::plants::all() {
             let by = if plant.scenario_name.is_empty() { "drawn seeds" } else { plant.scenario_name };
             text += &format!("| {} | {} | {} | {by} |\n", plant.name, plant.area, plant.what);
         }

@@ -17,9 +17,11 @@
 //! | several sites | the modules of [`sites`] |
 //! | ZooKeeper's clients | the modules of [`zookeeper`] |
 //!
-//! The checks do not depend on the simulator. They judge plain data, which real processes can produce, too.
+//! The checks do not depend on the simulator. They judge plain data, which real processes can produce, too. Each check
+//! must also fail in a simulated run: `sim/plants/expected_checks.rs` names a deliberate bug for it.
 
 use std::fmt;
+use std::panic::Location;
 
 pub mod answered_in_time;
 pub mod committed_never_changes;
@@ -65,12 +67,20 @@ pub struct Violation {
     pub check: &'static str,
     /// Description of the evidence.
     pub what: String,
+    /// Source file that reported the violation. Scenarios report under the names of checks, too.
+    pub file: &'static str,
 }
 
 impl Violation {
     /// Creates a violation of this property.
+    #[track_caller]
     pub fn new(check: &'static str, what: impl Into<String>) -> Self {
-        Self { check, what: what.into() }
+        Self { check, what: what.into(), file: Location::caller().file() }
+    }
+
+    /// Adds the member or connection at which the violation was found.
+    pub fn at(self, place: impl fmt::Display) -> Self {
+        Self { what: format!("{place}: {}", self.what), ..self }
     }
 }
 

@@ -4,6 +4,7 @@ use super::coverage::Feature;
 use super::faults::Profile;
 use super::network::PacketEndpoint;
 use super::node::Checkpoint;
+use super::plants;
 use super::queue::{MS, Time};
 use super::world::{Job, ProcessId, SimEvent, World};
 use crate::checks::{Checked, Violation};
@@ -33,7 +34,9 @@ impl World {
             }
             CoreOutput::Watch { origin, frame } => {
                 if let Some(at) = self.client_arrival(origin) {
-                    self.queue.at(at, SimEvent::Frame { conn: origin.conn, tag: origin.tag, frame });
+                    for frame in plants::watch_frames(frame) {
+                        self.queue.at(at, SimEvent::Frame { conn: origin.conn, tag: origin.tag, frame });
+                    }
                 }
             }
             CoreOutput::Sync(job) => self.begin_sync(alive, job),

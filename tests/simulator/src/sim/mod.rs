@@ -44,7 +44,6 @@ pub mod node;
 pub mod objects;
 pub mod observed_log;
 pub mod overload;
-#[cfg(feature = "plant")]
 pub mod plants;
 mod pools;
 mod process_end;

@@ -7,6 +7,7 @@ use super::disk::SimDisk;
 use super::first_numbers::FirstNumbers;
 use super::observed_log::{LogNote, LogObserver, ObservedLog, entry_hash};
 use super::overload::ProcessOverload;
+use super::plants;
 use super::queue::{MS, Time};
 use super::thresholds::{Thresholds, adjust, state_options};
 use bytes::Bytes;
@@ -368,7 +369,8 @@ impl Node {
             process.core.input(at, input);
         }
         let more = process.core.round(at);
-        let outputs = process.core.take_outputs();
+        let mut outputs = process.core.take_outputs();
+        outputs.retain(|output| !plants::is_lost(output));
         let origin = |output: &CoreOutput| match output {
             CoreOutput::Reply { origin, .. } => Some(*origin),
             _ => None,
@@ -410,13 +412,14 @@ impl Node {
 
     /// Returns the changes of the log since the last call.
     pub fn log_notes(&self) -> impl Iterator<Item = LogNote> {
-        std::iter::from_fn(|| self.log_changes.take())
+        std::iter::from_fn(|| self.log_changes.take()).map(|note| plants::log_note(self.id, note))
     }
 
     /// Returns the entries that were applied since the last call.
     pub fn apply_notes(&self) -> Vec<ApplyNote> {
         let Some(process) = &self.process else { return Vec::new() };
-        std::mem::take(&mut process.applies.lock().expect("the simulator has one thread and ends at a panic"))
+        let mut notes = process.applies.lock().expect("the simulator has one thread and ends at a panic");
+        notes.drain(..).map(|note| plants::apply_note(self.id, note)).collect()
     }
 
     /// Returns the requests and answers since the last call.
@@ -438,9 +441,7 @@ impl Node {
 
     /// Copies the state on disk.
     pub fn copy_state(&self) -> Option<Checkpoint> {
-        let records = self.base.records();
-        #[cfg(feature = "plant")]
-        let records = super::plants::snapshot(records);
+        let records = plants::snapshot(self.base.records());
         let copy: Arc<dyn BaseStore> = Arc::new(SimBase::holding(&records));
         let store = StateStore::open(copy, StateOptions::default()).ok()?;
         let machine = Machine::load(&store).ok()?;

@@ -1,9 +1,9 @@
-//! The list of all deliberate bugs.
+//! The list of deliberate bugs, except for those in a member's [outputs](super::outputs).
 
 use super::PlantedBug;
 
 /// Bug that random seeds find.
-const fn found_by_seeds(name: &'static str, area: &'static str, what: &'static str) -> PlantedBug {
+pub(super) const fn found_by_seeds(name: &'static str, area: &'static str, what: &'static str) -> PlantedBug {
     PlantedBug { name, area, what, scenario_name: "" }
 }
 
@@ -29,8 +29,8 @@ pub(super) const ZOOKEEPER: &str = "zookeeper";
 /// Area of the bugs that only runs with accusations can find.
 pub(super) const MISTAKES: &str = "mistakes";
 
-/// List of all deliberate bugs.
-pub const ALL: [PlantedBug; 131] = [
+/// List of the bugs.
+pub(super) const ALL: [PlantedBug; 131] = [
     found_by_seeds("skip_sync", "storage", "the log is not synced"),
     found_by_seeds(
         "answer_before_persist",

@@ -65,7 +65,7 @@ impl SiteLedger {
         let previous = self.positions.insert(id, at).expect("a process loads its state before it applies");
         let entry = TreeEntry { digest: note.digest, revision: note.applied.revision.get(), applied_at: now };
         timeline_agreement::add(&mut self.tree, previous, at, entry)
-            .map_err(|found| Violation::new(found.check, format!("member {id}: {}", found.what)))?;
+            .map_err(|found| found.at(format_args!("member {id}")))?;
         if is_first {
             let members = note.applied.members.iter().flatten();
             self.sites_of_members.extend(members.map(|member| (member.node, member.site)));
@@ -167,7 +167,7 @@ impl World {
             }
             CoreOutput::Sites(status) => ledger
                 .status_published(status, self.queue.now())
-                .map_err(|found| Violation::new(found.check, format!("member {id}: {}", found.what)))?,
+                .map_err(|found| found.at(format_args!("member {id}")))?,
             // The operator starts new members.
             CoreOutput::Cluster(_) => {}
             _ => return Ok(false),

@@ -37,8 +37,7 @@ impl ZooKeeperClient {
             } else {
                 self.take_handshake(world, frame, output)
             };
-            checked
-                .map_err(|found| Violation::new(found.check, format!("connection {conn}: {}", found.what)))?;
+            checked.map_err(|found| found.at(format_args!("connection {conn}")))?;
         }
         if self.link.as_ref().is_some_and(|link| link.conn == conn) {
             // No server knows how long its bytes travel, so the promise counts from their departure. It rests on two
