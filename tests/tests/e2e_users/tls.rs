@@ -5,7 +5,7 @@ use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
 use oarlock_proto::v1::{self, cluster_client::ClusterClient};
 use oarlock_test_cluster::{
-    Certificates, Cluster, MemberProcess, Oarlock, TestProxy, eventually, wait_for_value,
+    Certificates, Cluster, DEFAULT_ELECTIONS, MemberProcess, Oarlock, TestProxy, eventually, wait_for_value,
 };
 use oarlock_tests::Load;
 use std::time::Duration;
@@ -241,13 +241,15 @@ async fn replace(cluster: &Cluster, certificates: &Certificates, name: &str, tex
 /// Replaces the CA in three steps: members trust the new CA in addition to the old one, then get certificates from the
 /// new one, and finally trust only the new one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes long"]
+#[ignore = "needs a quiet machine"]
 async fn everything_is_replaced_while_clients_write() {
     let users = ["app", "other", "former"];
     let certificates = Certificates::make(&users);
     certificates.revoke("former");
     let mut flags = certificates.of_all();
     flags.extend(certificates.flags(&[("--client-crl-file", "revoked.crl")]));
+    // The members' connections break, and a write that is lost there is forwarded again after half an election timeout.
+    flags.push(DEFAULT_ELECTIONS.to_owned());
     let cluster = Cluster::start(3, &texts(&flags)).await;
     let load = Load::begin_with(&cluster, Some(certificates.tls("app"))).await;
     certificates.put("old.crt", &certificates.text("user-app.crt"));
