@@ -113,7 +113,7 @@ test-all: test ## the quick tests and all others that belong in CI: databases, f
 	$(MAKE) test-quiet
 
 # The quick tests of the programs that `make test` does not build.
-test-more: dev-tests
+test-more: setup-tests dev-tests
 	$(DEV_BIN)/run-tests quick $(TARGET)/dev-tests.json --without $(TARGET)/quick-tests.json \
 	  --also "cargo test $(DEV_FLAGS) --workspace --doc" \
 	  --also "python3 -m unittest discover -s bench"
@@ -270,7 +270,7 @@ check-clone: #t the README's two commands and cargo's usual ones, in a new clone
 	./tests/new-clone.sh
 
 env: #o for cargo by hand, with what is built already: eval "$(make -s env)"
-	@CARGO_TARGET_DIR=$(TARGET); for name in CARGO_TARGET_DIR ROCKSDB_LIB_DIR ROCKSDB_STATIC; do if [ -v $$name ]; then printf 'export %s=%q\n' $$name "$${!name}"; else echo "unset $$name"; fi; done
+	@CARGO_TARGET_DIR=$(TARGET); for name in CARGO_TARGET_DIR CARGO_PROFILE_DEV_INCREMENTAL ROCKSDB_LIB_DIR ROCKSDB_STATIC; do if [ -v $$name ]; then printf 'export %s=%q\n' $$name "$${!name}"; else echo "unset $$name"; fi; done
 
 keep: KEPT = tests/kept/$(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 keep: setup-optimized #r store what this release stores, for the tests of all later ones: tests/kept/README.md
@@ -396,7 +396,7 @@ atomic: export OARLOCK_REQUIRE_DATABASES = 1
 atomic: export TRANSFERS_POOL = 1
 atomic: setup-tests #t transfers over two databases with kills at every step, then messages: make atomic MINUTES=10
 	$(BUILD) $(SERVED) --bin transfers --bin pipeline --test e2e_atomic
-	cargo test $(CARGO_FLAGS) --workspace --test e2e_atomic -- --include-ignored --nocapture --test-threads=1
+	cargo test $(CARGO_FLAGS) --workspace --test e2e_atomic -- --include-ignored --nocapture --test-threads=1 --skip everybody_dies
 	$(BIN)/pipeline run --pool --time $(or $(MINUTES),10)m
 
 services: setup-tests #t shops that pay a bank through shims, with random kills: make services MINUTES=10

@@ -115,7 +115,7 @@ from_the_previous_release() {
     return
   fi
   tar -xf previous.tar
-  sed -i 's/@VERSION@/previous/' previous/kustomization.yaml
+  sed -i 's/@VERSION@/previous/' previous/*.yaml
   delete_cluster
   install_manifests previous
   succeeds in_pod oarlock-0 oarlock put /greeting hello
