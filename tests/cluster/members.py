@@ -30,7 +30,7 @@ Result = TypeVar("Result")
 # Flags of `oarlockd` by name, without the leading dashes. The value None omits a flag.
 Flags = Mapping[str, str | int | Path | None]
 
-# With this election timeout, a stall of a busy machine changes no leader. A leader that is killed is still replaced at once.
+# With this election timeout, a leader stays unless it alone stalls for half a second. A killed one is still replaced at once.
 STEADY_ELECTIONS: Flags = {"election-timeout": 10_000}
 # The election timeout that users get, for tests about a silent member or a lost quorum.
 DEFAULT_ELECTIONS: Flags = {"election-timeout": None}

@@ -65,12 +65,16 @@ impl Oarlock {
         self.succeed(arguments).out.trim_end_matches('\n').to_owned()
     }
 
-    /// Runs a command that must succeed. A member that was just started may not listen yet, so this waits for that.
+    /// Runs a command that must succeed. A member that was just started may not listen yet, and `status` gives a busy one
+    /// only two seconds, so this waits until a member answers.
     fn succeed(&self, arguments: &[&str]) -> CommandOutput {
         let mut polling = Polling::start();
         loop {
             let output = self.run(arguments);
-            if output.code != NOT_DONE || !output.err.contains("Is the server running there?") {
+            let is_unanswered = ["Is the server running there?", "no member answers"]
+                .iter()
+                .any(|text| output.err.contains(text));
+            if output.code != NOT_DONE || !is_unanswered {
                 assert_eq!(output.code, 0, "{arguments:?}: {output:?}");
                 return output;
             }

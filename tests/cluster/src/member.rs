@@ -15,8 +15,8 @@ use tonic::transport::{Channel, Endpoint};
 /// test is about a silent leader, a member that counts as unreachable, or the expiry of etcd's leases, whose shortest time to
 /// live is one and a half election timeouts. The test must then expect a new leader at any moment.
 pub const DEFAULT_ELECTIONS: &str = "--election-timeout=1000";
-/// Election timeout of all other tests, in milliseconds. A stall of a busy machine then changes no leader, but a leader that is
-/// killed or stopped is still replaced at once.
+/// Election timeout of all other tests, in milliseconds. A leader then stays unless it alone stalls for half a second. One that
+/// is killed or stopped is still replaced at once.
 const STEADY_ELECTION_TIMEOUT: &str = "10000";
 /// Number of log lines that the message of a failure contains.
 const LINES_SHOWN: usize = 5;

@@ -40,6 +40,17 @@ async fn no_kill_leaves_a_branch_in_doubt_for_long() {
     }
 }
 
+/// The part of the test above for which CI has time.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
+async fn a_dead_coordinator_leaves_no_branch_in_doubt_for_long() {
+    let Some(mut stage) = Stage::open(COLUMN).await else { return };
+    let resolvers = [stage.resolver(ROOT).await, stage.resolver(FORGETFUL).await];
+    for result in column(&mut stage, &resolvers, Victim::Coordinator, 0).await {
+        assert!(result.in_doubt < DOUBT_MAX, "{result:?}");
+    }
+}
+
 /// Kills each victim at each step, and checks the outcomes. Returns the results by victim.
 async fn kill_at_every_step() -> Vec<(String, Vec<CellResult>)> {
     let victims = [

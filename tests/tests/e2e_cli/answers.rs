@@ -1,6 +1,6 @@
 //! Tests every verb of the command line with real servers: text, JSON, and exit codes.
 
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, eventually};
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, eventually, wait_for_value};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
@@ -194,8 +194,12 @@ async fn ephemerals(oarlock: &Oarlock) {
 async fn members_and_leadership() {
     let cluster = Cluster::start(3, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
-    assert!(oarlock.text(&["status"]).contains("leader"));
-    let status = oarlock.json(&["status"]);
+    // `status` does not wait long for a member that answers after the others.
+    let read_status =
+        || serde_json::from_str::<Value>(&oarlock.run(&["-o", "json", "status"]).out).unwrap_or_default();
+    let has_role = |member: &Value| member["role"] == "leader" || member["role"] == "follower";
+    eventually("a member leads", async || oarlock.run(&["status"]).out.contains("leader")).await;
+    let status = wait_for_value(async || read_status(), |all| (0..3).all(|at| has_role(&all[at]))).await;
     let members = status.as_array().expect("a list").clone();
     assert_eq!(members.iter().filter(|member| member["role"] == "leader").count(), 1, "{status}");
     let listed = oarlock.json(&["member", "ls"]);
@@ -204,9 +208,9 @@ async fn members_and_leadership() {
     let follower = members.iter().find(|member| member["role"] == "follower").expect("two follow");
     oarlock.text(&["move-leader", follower["name"].as_str().expect("text")]);
     let leads = || {
-        let status = oarlock.json(&["status"]);
-        let members = status.as_array().expect("a list");
-        members.iter().any(|member| member["role"] == "leader" && member["name"] == follower["name"])
+        let status = read_status();
+        let mut members = status.as_array().into_iter().flatten();
+        members.any(|member| member["role"] == "leader" && member["name"] == follower["name"])
     };
     eventually("the other leads", async || leads()).await;
     oarlock.text(&["move-leader"]);

@@ -279,7 +279,7 @@ async fn says_how_programs_get_more_time(stage: &Stage, id: &str) {
     let path = format!("/v1/atomic/{id}");
     let read = async || stage.ask("GET", &path, &[], "").await.1;
     let answer = wait_for_value(read, |answer| answer["outcome"] == "aborted").await;
-    assert!(answer["reason"].to_string().contains("atomic_deadline"), "{answer}");
+    assert!(answer["reason"].to_string().contains("within 10s; atomic_deadline"), "{answer}");
 }
 
 /// The agent is killed between the votes and the decision.

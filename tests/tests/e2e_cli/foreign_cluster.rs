@@ -15,14 +15,15 @@ async fn check_commands_beside(foreign: &Cluster, own: &Cluster) {
     let all = [&foreign.endpoints()[..1], &own.endpoints()].concat();
     let file = own.directory().join("backup").display().to_string();
 
-    // A member that answers late has no vote, so a loaded machine may need another run.
+    // A member that answers late has no vote, so a loaded machine may need another run. One success may be luck.
     let expect = |endpoints: &[String], command: &[&str], is_expected: &dyn Fn(i32, &str) -> bool| {
-        eventually_blocking(&format!("{command:?}"), || {
+        let succeeds = || {
             let _ = std::fs::remove_file(&file);
             let ran = Oarlock::new(endpoints).run(command);
             println!("{command:?}: {ran:?}");
             is_expected(ran.code, &format!("{}{}", ran.out, ran.err))
-        });
+        };
+        eventually_blocking(&format!("{command:?}"), || (0..3).all(|_| succeeds()));
     };
     expect(&all, &["site", "status"], &|code, text| {
         code == 0 && text.contains("ours") && !text.contains("theirs") && text.contains("different clusters")

@@ -60,7 +60,7 @@ async fn the_gate_closes_as_soon_as_a_member_is_missing() {
 /// Stops a member whenever the gate allows it, and waits neither for its start nor for a pause.
 /// `TEST_RESTART_ROUNDS` sets the number of restarts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes long"]
+#[ignore = "needs a quiet machine"]
 async fn restarts_behind_the_gate_keep_the_majority() {
     let rounds = std::env::var("TEST_RESTART_ROUNDS").map_or(3, |text| text.parse().expect("a number"));
     let mut cluster = Cluster::start(3, &[]).await;
@@ -74,8 +74,12 @@ async fn restarts_behind_the_gate_keep_the_majority() {
         assert!(cluster.members[position].stop().await, "round {round}");
         // Checked at once, because a member that is still starting would come up during a longer wait.
         for other in [(position + 1) % 3, (position + 2) % 3] {
-            let status = cluster.members[other].status().await;
-            assert!(status.is_some(), "round {round}: {} is down, too", cluster.members[other].name());
+            let status = tokio::time::timeout(Duration::from_secs(2), cluster.members[other].status()).await;
+            assert!(
+                matches!(status, Ok(Some(_))),
+                "round {round}: {} is down, too",
+                cluster.members[other].name()
+            );
         }
         oarlock.text(&["put", "/round", &round.to_string(), "--timeout", "30s"]);
         assert_ne!(doctor(&oarlock, GATE).0, 0, "round {round}: the gate is open while a member is down");

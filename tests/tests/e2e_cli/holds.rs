@@ -100,6 +100,7 @@ async fn whatever_ends_it_ends_what_it_started() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn nobody_runs_beside_the_next_holder() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

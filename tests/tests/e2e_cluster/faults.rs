@@ -82,12 +82,18 @@ async fn leader_kills_lose_nothing_and_repeat_nothing() {
         run.wait_for_writes(WRITES_EACH_STEP).await;
     }
 
+    // The writers of one member could have made all those writes.
+    for number in 0..WRITERS {
+        let key = format!("/counter/{number}");
+        eventually(&key, async || matches!(read(&cluster.members[0], &key).await, Ok(Some(_)))).await;
+    }
+
     run.stop.store(true, Ordering::Relaxed);
     let (mut acknowledged, mut repeats) = (0, 0);
     while let Some(result) = writers.join_next().await {
         let (key, count, repeated) = result.expect("no writer panicked");
         let record = read(&cluster.members[0], &key).await.expect("a read succeeds");
-        let stored = record.map_or("0".into(), |record| record.value);
+        let stored = record.expect("the counter exists").value;
         assert_eq!(stored, count.to_string(), "{key}: acknowledged and stored differ");
         acknowledged += count;
         repeats += repeated;

@@ -111,8 +111,9 @@ async fn doctor_sees_a_split_brain_although_the_old_site_answers_first() {
     let far = TestProxy::start(sites.members("b")[0].options.client_port).await;
     far.delay(Duration::ZERO, Duration::from_millis(150));
     let at_both = Oarlock::new(&[sites.endpoints("a"), vec![far.url.clone()]].concat());
-    // A loaded machine may delay site b beyond what doctor waits for.
-    wait_for_value(async || at_both.run(&["doctor"]), |ran| ran.out.contains("still takes writes")).await;
+    // A loaded machine may delay site b beyond what doctor waits for. It may also delay site a, so one success proves nothing.
+    let sees_it = || at_both.run(&["doctor"]).out.contains("still takes writes");
+    wait_for_value(async || (0..3).all(|_| sees_it()), |is_seen| *is_seen).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -207,9 +207,15 @@ async fn writes_are_forwarded_from_either_release_to_a_leader_of_the_other() {
     let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
     replace(&mut cluster, 0, None).await;
     for (leader, through) in [(0, 1), (1, 0)] {
-        cluster.lead(leader).await;
-        verbs_work(&at(&cluster.members[through]), &format!("{leader}-{through}"));
-        assert_eq!(cluster.leader().await, leader, "the same member led all the time");
+        // On a busy machine, another member may take over meanwhile. Such an attempt does not count.
+        for attempt in 1.. {
+            cluster.lead(leader).await;
+            verbs_work(&at(&cluster.members[through]), &format!("{leader}-{through}-{attempt}"));
+            if cluster.leader().await == leader {
+                break;
+            }
+            assert!(attempt < 5, "the leader has changed in every attempt");
+        }
     }
     cluster.wait_equal_digests().await;
     stop_and_assert_logs_lack(&mut cluster, &STATE_REPLACED).await;

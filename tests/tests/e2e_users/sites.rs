@@ -84,7 +84,8 @@ async fn a_password_orders_a_failover_without_a_leader_and_opens_nothing_else() 
 #[ignore = "takes long"]
 async fn a_certificate_orders_a_failover_without_a_leader() {
     let files = Certificates::make(&["root", "olga", "app"]);
-    let flags = files.of_all();
+    let mut flags = files.of_all();
+    flags.push(DEFAULT_ELECTIONS.to_owned());
     let mut cluster = Cluster::start(1, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
     let root = files.client("root", &cluster).await.expect("it serves");
     let b = cluster.add_second_site(&root).await;
@@ -112,7 +113,7 @@ async fn a_certificate_orders_a_failover_without_a_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long"]
 async fn a_password_shows_summaries_runs_and_names_without_a_leader() {
-    let mut cluster = Cluster::start(1, &[DEFAULT_ELECTIONS, DEFAULT_ELECTIONS, "--bcrypt-cost=4"]).await;
+    let mut cluster = Cluster::start(1, &[DEFAULT_ELECTIONS, "--bcrypt-cost=4"]).await;
     let root = Client::builder().credentials(Credentials::password("root", "root"));
     let root = root.connect(cluster.endpoints()).await.expect("it serves");
     let b = cluster.add_second_site(&root).await;

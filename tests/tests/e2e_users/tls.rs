@@ -276,7 +276,9 @@ async fn everything_is_replaced_while_clients_write() {
     other.put("/other", "v").await.expect("nobody has revoked it");
     next.revoke("other");
     certificates.put("revoked.crl", &next.text("revoked.crl"));
+    let revoked = std::time::Instant::now();
     wait_for_revocation(&other, "/other").await;
+    assert!(revoked.elapsed() < Duration::from_secs(10), "a revoked certificate counts for too long");
     load.wait_for_progress().await;
     // A call that meets the announced end of its connection is not executed. Go's gRPC sends it again, tonic does not.
     let mut failures = load.failures();

@@ -265,6 +265,7 @@ async fn a_run_is_not_resumed_after_a_failover_has_undone_its_switchover() {
     directory.run(&sites.oarlock("a"), CONDITION, &[]);
     sites.oarlock("a").text(&["put", "/covered", "yes", "--covered"]);
     sites.kill("a");
+    sites.wait_for_status("b", |status| status["has_leader"] == false).await;
     at_b.text(&["site", "failover", "b", "--pause", "0"]);
     revoke_lock(sites.endpoints("b")).await;
     directory.write("fixed", "");

@@ -183,7 +183,11 @@ async fn at_level_3_the_leaders_digest_decides() {
     cluster.leader().await;
     cluster.members[0].start();
     let client = Client::connect(cluster.endpoints()).await.expect("it serves");
-    for _ in 0..=DIGEST_EVERY + 200 {
+    for count in 0..=DIGEST_EVERY + 200 {
+        // On a loaded machine, the wrong member can take over from a slow leader.
+        if count % 8 == 0 && cluster.leader().await == 0 {
+            cluster.lead(1).await;
+        }
         client.put("/other", "1").await.expect("it serves");
     }
     assert_only_first_is_rebuilt(&cluster).await;
