@@ -16,7 +16,7 @@ pub enum TestSet {
     Quiet,
     /// The ignored tests for which CI has no time.
     Long,
-    /// All of the above, for `make quick`, which builds only some of the programs.
+    /// The four sets above together, for `make quick`, which builds only some of the programs.
     All,
     /// The tests of `make bounds`.
     Bounds,

@@ -58,7 +58,7 @@ struct Root {
     /// A transaction is rolled back if it has no decision after this time. Default: the root's.
     #[arg(long, value_parser = humantime::parse_duration, conflicts_with = "forget_after")]
     deadline: Option<Duration>,
-    /// How long a call to Oarlock is repeated.
+    /// Time for which a call to Oarlock is repeated.
     #[arg(long, value_parser = humantime::parse_duration, default_value = "10s")]
     timeout: Duration,
 }
