@@ -150,7 +150,7 @@ test-rest: setup-tests test-programs previous
 test-quiet: setup-tests test-programs previous
 	$(call RUN_IGNORED,quiet)
 
-test-long: setup-tests test-programs previous #t the tests for which CI has no time; or some: make test-long ONLY=archive::
+test-long: setup-tests test-programs previous #t the tests for which CI has no time; or some: make test-long ONLY=bench::
 	$(call RUN_IGNORED,long) --only "$(ONLY)"
 
 bounds: setup-tests test-programs previous #t careless clients against members with little memory; or some: make bounds ONLY=etcd/KV
@@ -357,6 +357,11 @@ soak-clients: setup-soak #t the clients for Rust, Go and Python compete for lock
 
 soak-workers: setup-soak #t gunicorn and 1,000 goroutines hold locks while members are killed: make soak-workers MINUTES=10
 	cd tests/clients && python3 -B -m soak.workers $(BIN) --minutes $(or $(MINUTES),10)
+
+half-alive: setup-tests previous #t long faults on one member, with all kinds of clients at it; or some: make half-alive ONLY="'frozen/*'"
+	@./deploy/setup.sh --clients
+	$(BUILD) $(SERVED) --bin client-driver
+	export OARLOCK_PREVIOUS=$$(./deploy/previous.sh); cd tests/clients && python3 -B -m half_alive $(BIN) $(ONLY)
 
 jepsen: setup-tests #t real servers under faults, every workload in turn: make jepsen MINUTES=20
 	$(BUILD) $(SERVED) --bin oarlock-jepsen

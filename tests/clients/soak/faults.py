@@ -3,10 +3,11 @@
 import asyncio
 import contextlib
 import functools
+import itertools
 import random
 import signal
 import urllib.request
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from pathlib import Path
 
 from members import HOST, Member, loopback_url
@@ -17,6 +18,8 @@ from suite.trace import expect
 
 # A fault yields its description.
 Fault = contextlib.AbstractAsyncContextManager[str]
+# The name of a member that has opened a connection without giving its address.
+UNKNOWN_MEMBER = ""
 
 
 class ClusterWithFaults(Cluster):
@@ -58,53 +61,80 @@ def names(parts: Sequence[Member] | Sequence[Actor]) -> str:
 
 
 class PeerNetwork:
-    """Proxies for the connections between members. The traffic of isolated members waits, as it does in a partition."""
+    """Proxies for the connections between members. The traffic of a link that is cut waits, as it does in a partition."""
 
     def __init__(self, members: Sequence[Member]) -> None:
         self._members = members
-        self._is_connected = {member.name: asyncio.Event() for member in members}
+        self._names = [UNKNOWN_MEMBER, *(member.name for member in members)]
+        # Each direction of each link, by the names of the sender and the receiver.
+        self._is_open = {link: asyncio.Event() for link in itertools.product(self._names, repeat=2)}
+        self._connections: dict[asyncio.Future[tuple[None, None]], tuple[str, str]] = {}
         self._listeners: list[asyncio.Server] = []
-        self._senders: set[str] = set()
+        self._recognized: set[tuple[str, str]] = set()
 
     async def open(self) -> None:
         """Makes the members advertise the proxies. Call it before they start."""
+        for is_open in self._is_open.values():
+            is_open.set()
         for member in self._members:
-            self._is_connected[member.name].set()
             self._listeners.append(await asyncio.start_server(functools.partial(self._serve, member), HOST, 0))
             member.peer_url = loopback_url(self._listeners[-1].sockets[0].getsockname()[1])
 
     async def close(self) -> None:
         for listener in self._listeners:
             listener.close()
+        for relays in self._connections:
+            relays.cancel()
         # Connections that were just accepted need a moment to start their tasks, which end with the event loop.
         await asyncio.sleep(0.1)
 
+    @contextlib.contextmanager
+    def cut(self, links: Sequence[tuple[str, str]]) -> Iterator[None]:
+        """Holds back what the first member of each pair sends to the second."""
+        for link in links:
+            expect(UNKNOWN_MEMBER in link or link in self._recognized, f"the proxies recognize the link {link}")
+            self._is_open[link].clear()
+        yield
+        for link in links:
+            self._is_open[link].set()
+
     @contextlib.asynccontextmanager
     async def isolated(self, members: Sequence[Member]) -> AsyncIterator[str]:
-        for member in members:
-            expect(member.name in self._senders, f"the proxies recognize the connections of {member.name}")
-            self._is_connected[member.name].clear()
-        yield f"cut {names(members)} off from the other members"
-        for member in members:
-            self._is_connected[member.name].set()
+        outgoing = [(member.name, other) for member in members for other in self._names if other != member.name]
+        with self.cut([*outgoing, *((other, name) for name, other in outgoing)]):
+            yield f"cut {names(members)} off from the other members"
+
+    def break_connections(self, member: Member) -> None:
+        """Closes a member's connections, so that the traffic that waits there is lost."""
+        for relays, ends in self._connections.items():
+            if member.name in ends:
+                relays.cancel()
 
     async def _serve(self, receiver: Member, from_sender: asyncio.StreamReader, to_sender: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError, asyncio.CancelledError), contextlib.closing(to_sender):
             # The handshake contains the sender's address, except that of a probe, which carries no Raft messages.
+            # It may also contain the receiver's.
             handshake = await from_sender.read(CHUNK_BYTES)
-            ends = [receiver, *(member for member in self._members if member.peer_url.encode() in handshake)]
+            others = (member for member in self._members if member is not receiver)
+            sender = next((member.name for member in others if member.peer_url.encode() in handshake), UNKNOWN_MEMBER)
             from_receiver, to_receiver = await asyncio.open_connection(HOST, receiver.peer_port)
-            self._senders.update(member.name for member in ends[1:])
-            await asyncio.gather(
-                self._relay(ends, from_sender, to_receiver, handshake), self._relay(ends, from_receiver, to_sender, b"")
-            )
+            self._recognized.add((sender, receiver.name))
 
-    async def _relay(self, ends: list[Member], source: asyncio.StreamReader, target: asyncio.StreamWriter, read: bytes) -> None:
+            relays = asyncio.gather(
+                self._relay(self._is_open[sender, receiver.name], from_sender, to_receiver, handshake),
+                self._relay(self._is_open[receiver.name, sender], from_receiver, to_sender, b""),
+            )
+            self._connections[relays] = (sender, receiver.name)
+            relays.add_done_callback(self._connections.pop)
+            await relays
+
+    async def _relay(
+        self, is_open: asyncio.Event, source: asyncio.StreamReader, target: asyncio.StreamWriter, read: bytes
+    ) -> None:
         with contextlib.suppress(OSError), contextlib.closing(target):
             while data := read or await source.read(CHUNK_BYTES):
                 read = b""
-                for member in ends:
-                    await self._is_connected[member.name].wait()
+                await is_open.wait()
                 target.write(data)
                 await target.drain()
 

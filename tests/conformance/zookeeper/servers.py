@@ -85,6 +85,8 @@ class Settings:
     min_session_timeout_ms: int = 4000
     max_session_timeout_ms: int = 40000
     max_request_bytes: int | None = None
+    # Only for ZooKeeper: ticks after which the leader drops a follower that does not answer.
+    sync_limit: int = 50
     # Only for Oarlock.
     memory_limit_bytes: int | None = None
 
@@ -291,7 +293,7 @@ class Ensemble:
         (self.folder / member.name).mkdir(exist_ok=True)
         self._write(f"{member.name}/myid", f"{member.number}\n")
         # ZooKeeper expires sessions at multiples of its tick, and its default minimum is two ticks.
-        lines = [f"tickTime={min(2000, settings.min_session_timeout_ms // 2)}", "initLimit=100", "syncLimit=50"]
+        lines = [f"tickTime={min(2000, settings.min_session_timeout_ms // 2)}", "initLimit=100", f"syncLimit={settings.sync_limit}"]
         lines += [f"minSessionTimeout={settings.min_session_timeout_ms}", f"maxSessionTimeout={settings.max_session_timeout_ms}"]
         lines += [f"dataDir={self.folder / member.name}", f"clientPort={member.port}", f"clientPortAddress={HOST}"]
         lines += ["admin.enableServer=false", "maxClientCnxns=0", "4lw.commands.whitelist=*", "extendedTypesEnabled=true"]
