@@ -259,7 +259,7 @@ fn addresses(dns: &[Sockets]) -> Vec<SocketAddr> {
 /// Keeps gRPC's health service up to date.
 async fn report_health(reporter: HealthReporter, handle: Handle) {
     loop {
-        let status = if handle.is_ready() { ServingStatus::Serving } else { ServingStatus::NotServing };
+        let status = if handle.takes_clients() { ServingStatus::Serving } else { ServingStatus::NotServing };
         reporter.set_service_status("", status).await;
         tokio::time::sleep(HEALTH_EVERY).await;
     }

@@ -123,6 +123,8 @@ pub struct MemberFacts {
     pub revision: u64,
     /// Entries have waited for their commit for longer than a request does.
     pub are_commits_stalled: bool,
+    /// The member sends its clients away, because the cluster goes on without it.
+    pub is_behind: bool,
     /// The member's state differs from another's, and no majority decides.
     pub is_disputed: bool,
     /// The member's state has a record that no entry has written.

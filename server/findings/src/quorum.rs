@@ -63,7 +63,9 @@ impl ClusterFacts {
     }
 
     pub(crate) fn is_behind(&self, member: &ObservedMember) -> bool {
-        member.facts().is_some_and(|facts| facts.applied < self.committed_earlier || facts.halt.is_some())
+        member.facts().is_some_and(|facts| {
+            facts.applied < self.committed_earlier || facts.is_behind || facts.halt.is_some()
+        })
     }
 
     /// Returns true if a member runs, and nothing shows that it stops, or lacks the leader or the cluster's data.

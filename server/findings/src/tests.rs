@@ -169,6 +169,7 @@ rules! {
     another_site_has_taken_over: 3, |c| c.is_superseded = true => ["no-leader cluster"];
     one_of_three_is_dead: 3, |c| kill(c, 3) => ["majority-at-risk n3", "member-silent n3"];
     one_of_five_is_dead: 5, |c| kill(c, 3) => ["member-silent n3"];
+    a_member_sends_its_clients_away: 5, |c| member(c, 2).is_behind = true => ["member-behind n2"];
     a_member_lacks_old_entries: 5, |c| member(c, 2).applied = 99 => ["member-behind n2"];
     the_leader_has_halted: 3, |c| member(c, 1).halt = Some(crate::HaltFacts::default())
         => ["no-leader cluster", "member-behind n1"];

@@ -39,4 +39,20 @@ impl ClusterView {
             || self.sites.names.len() == 1
             || oarlock_state::planted("count_before_catching_up")
     }
+
+    /// Returns true if this member is the cluster's only voter.
+    pub fn is_only_voter(&self, node: MemberId) -> bool {
+        self.voters().eq([node])
+    }
+
+    /// Returns true if this member is a learner at a site that does not lead.
+    pub fn is_at_following_site(&self, node: MemberId) -> bool {
+        let follows = |member: &ClusterMember| member.learner && member.site != self.sites.leading;
+        self.members.iter().any(|member| member.node == node && follows(member))
+    }
+
+    /// Ids of the members that vote.
+    pub fn voters(&self) -> impl Iterator<Item = MemberId> {
+        self.members.iter().filter(|member| !member.learner).map(|member| member.node)
+    }
 }

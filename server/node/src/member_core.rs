@@ -5,6 +5,7 @@ use super::driver::RaftDriver;
 use super::io::{CoreInput, CoreOutput, Now};
 pub use super::options::CoreOptions;
 use crate::consensus::Replica;
+use crate::handle::MemberFreshness;
 use crate::storage::StorageResult;
 use crate::storage::state::StateStore;
 use oarlock_state::LoadError;
@@ -61,6 +62,7 @@ impl MemberCore {
         has_more |= applier.round(now, driver.to_applier.drain(..), &mut driver.writes)?;
         applier.start_flush(driver.durable_index());
         driver.note_state_waits(now, applier.waits_for_disk());
+        driver.note_heavy_entry(applier.is_applying_heavy_entry());
         has_more |= driver.take_messages(now, applier.to_driver.drain(..));
         has_more |= applier.give_writes_turns(now, &mut driver.writes);
         Ok(has_more || !driver.to_applier.is_empty())
@@ -75,6 +77,11 @@ impl MemberCore {
     /// Returns true while a snapshot replaces the state and the log does not match the new state yet.
     pub fn is_installing(&self) -> bool {
         self.driver.is_installing()
+    }
+
+    /// Says whether this member learns what happens in the cluster, as of the last round. Doors end their streams by it.
+    pub fn freshness(&self) -> MemberFreshness {
+        self.driver.freshness()
     }
 
     /// Answers an archiver's read of the log.

@@ -127,6 +127,10 @@ pub enum Gate {
     SessionOrigin,
     /// Tables in which a key or znode has a link to its event instead of a large value.
     ValuesStoredOnce,
+    /// Recoveries and failovers that end the logins of the lost history.
+    LostLogins,
+    /// Members that keep their clients only while they are current.
+    CurrentMembers,
 }
 
 impl Gate {
@@ -164,6 +168,7 @@ impl Gate {
             | Self::ZnodeRestore
             | Self::SessionOrigin
             | Self::ValuesStoredOnce => ReleaseLevel(5),
+            Self::LostLogins | Self::CurrentMembers => ReleaseLevel(6),
         }
     }
 
@@ -201,6 +206,8 @@ impl Gate {
             Self::ZnodeRestore => "a restore of znodes",
             Self::SessionOrigin => "the address of a ZooKeeper client",
             Self::ValuesStoredOnce => "a large value that is stored once",
+            Self::LostLogins => "the end of logins from a lost history",
+            Self::CurrentMembers => "a member that sends its clients away while it is behind",
             Self::AnchoredRecovery => "a recovery that begins with a pause",
         }
     }

@@ -69,7 +69,7 @@ async fn answer_text(port: &ZooKeeperPort, word: &str) -> String {
 async fn serving_status(port: &ZooKeeperPort) -> Option<Box<MemberStatus>> {
     let handle = &port.setup.handle;
     match handle.call_as(&Caller::Server, MemberRequest::Status).await {
-        Ok(MemberReply::Status(status)) if handle.is_ready() && !handle.is_outdated() => {
+        Ok(MemberReply::Status(status)) if handle.takes_clients() && !handle.is_outdated() => {
             status.upgrade.level.allows(Gate::ZooKeeper).then_some(status)
         }
         _ => None,

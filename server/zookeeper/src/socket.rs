@@ -45,6 +45,10 @@ pub(crate) async fn serve(port: &ZooKeeperPort, mut stream: NetStream, from: Soc
         let _ = timeout(WORD_TIMEOUT, farewell(&mut stream, answer)).await;
         return;
     }
+    // ZooKeeper's clients try the next server when the connection closes.
+    if StreamPurpose::Session.ends_at(port.setup.handle.freshness()) {
+        return;
+    }
     let Some(input) = admit(&mut stream, first).await else { return };
 
     let mut task = ConnectionTask::new(port, &stream, from);

@@ -42,9 +42,9 @@ async fn probes_fail_while_no_write_can_be_committed() {
 
     std::fs::write(directory.join("hang"), "").expect("the test's directory is writable");
     let mut write = oarlock.start(&mut oarlock.command(&["--timeout", "60s", "put", "/waits", "1"]));
-    for member in &cluster.members {
+    for (member, subject) in cluster.members.iter().zip(["the cluster", "this member", "this member"]) {
         for path in ["/health", "/readyz"] {
-            wait_for_response(member, path, 503, "the cluster takes no writes").await;
+            wait_for_response(member, path, 503, &format!("{subject} takes no writes")).await;
         }
         wait_for_response(member, "/livez", 200, "ok").await;
     }

@@ -8,13 +8,11 @@
 //! | [`pages`] | reads a range of any size in pages, at one revision |
 //! | [`attached`] | reads all keys of a session in pages |
 //! | [`follow`] | a watch for code that reads the state and then follows its changes |
-//! | [`leader_loss`] | tells streams that the member has been without a leader for a while |
 //!
 //! Nothing here knows a protocol. Refusals are returned unchanged, and each door converts them to its own errors.
 
 pub mod attached;
 pub mod follow;
-pub mod leader_loss;
 pub mod offer;
 pub mod outbox;
 pub mod pages;

@@ -18,7 +18,7 @@ use oarlock_base::tls::CertificateStore;
 use oarlock_base::wall_clock::{now_ms, to_unix_ms};
 use oarlock_findings::{CertificateFacts, MemberFacts};
 use oarlock_node::agreement::StateTrust;
-use oarlock_node::handle::Handle;
+use oarlock_node::handle::{Handle, MemberFreshness};
 use oarlock_node::lifecycle::disk_bytes;
 use oarlock_node::peer::PeerTransport;
 use oarlock_node::peer::facts::FactsSource;
@@ -214,6 +214,7 @@ impl OwnFacts {
             oversized_session: status.oversized_session.map(|session| session.get()),
             is_full: status.is_full,
             are_commits_stalled: status.are_commits_stalled,
+            is_behind: self.handle.freshness() == MemberFreshness::Behind,
             is_disputed: status.trust == StateTrust::Disputed,
             // Only the published status has the conflicts with callers that never reach the core.
             conflicts: self.handle.status_now().conflicts.clone(),

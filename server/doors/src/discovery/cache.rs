@@ -161,7 +161,7 @@ impl Cache {
             tokio::select! {
                 rung = bell.changed() => if rung.is_err() { return },
                 () = sleep_until(until.into()) => return,
-                _ = self.source.handle.wait_until_out_of_service(StreamPurpose::Changes) => return,
+                _ = self.source.handle.wait_until_out_of_service(StreamPurpose::Copy) => return,
             }
         }
     }

@@ -1,7 +1,6 @@
 //! Access to the member for all services of etcd's API, with the API's limits.
 
 use super::{errors, leader};
-use crate::ask::leader_loss::LeaderLosses;
 use crate::auth::{AdminAction, Authenticator, InvalidToken};
 use oarlock_base::net::remote;
 use oarlock_node::handle::{Conn, Handle, ReplySink};
@@ -77,14 +76,12 @@ pub struct EtcdDoor {
     handle: Handle,
     limits: EtcdLimits,
     authenticator: Arc<Authenticator>,
-    leader_losses: Arc<LeaderLosses>,
 }
 
 impl EtcdDoor {
     /// Creates the access to the member behind `handle`. `authenticator` identifies callers.
     pub fn new(handle: Handle, limits: EtcdLimits, authenticator: Arc<Authenticator>) -> Arc<Self> {
-        let leader_losses = LeaderLosses::new(handle.clone(), limits.election);
-        Arc::new(Self { handle, limits, authenticator, leader_losses })
+        Arc::new(Self { handle, limits, authenticator })
     }
 
     /// The authenticator, which checks passwords and tokens.
@@ -100,11 +97,6 @@ impl EtcdDoor {
     /// The limits.
     pub fn limits(&self) -> &EtcdLimits {
         &self.limits
-    }
-
-    /// The signal for streams that end when the member has no leader.
-    pub(super) fn leader_losses(&self) -> &Arc<LeaderLosses> {
-        &self.leader_losses
     }
 
     /// Identifies the caller of a request for keys or leases.
@@ -125,7 +117,7 @@ impl EtcdDoor {
     /// # Errors
     /// The call carries a token that is not valid, or asks for a leader while none is known.
     pub fn identify_operator(&self, metadata: &MetadataMap) -> Result<EtcdCaller, Status> {
-        leader::check(self, metadata)?;
+        leader::check(&self.handle, metadata)?;
         let who = self.authenticator.caller(metadata).map_err(|InvalidToken| errors::INVALID_AUTH_TOKEN)?;
         let showed_token = metadata.contains_key("token") || metadata.contains_key("authorization");
         Ok(EtcdCaller { caller: who, has_token: showed_token })

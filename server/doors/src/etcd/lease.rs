@@ -2,8 +2,8 @@
 
 use super::convert::{lease, session};
 use super::door::{EtcdCaller, EtcdDoor};
+use super::errors;
 use super::keep_alive_order::overtake_late;
-use super::{errors, leader};
 use crate::ask::attached;
 use futures::stream::BoxStream;
 use futures::{Future, StreamExt};
@@ -75,11 +75,10 @@ impl Lease for LeaseService {
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let client = self.door.identify_caller(request.metadata())?;
-        let (metadata, _, asked) = request.into_parts();
+        let asked = request.into_inner();
         let door = self.door.clone();
         let answers = asked.map(move |asked| keep_alive(door.clone(), client.clone(), asked));
-        let answers = overtake_late(answers, KEEP_ALIVES);
-        Ok(Response::new(leader::guard(&self.door, &metadata, answers).boxed()))
+        Ok(Response::new(overtake_late(answers, KEEP_ALIVES).boxed()))
     }
 
     async fn lease_time_to_live(

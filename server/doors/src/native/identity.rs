@@ -54,7 +54,7 @@ fn identify(door: &NativeDoor) -> v1::IdentifyResponse {
         timeline: sites.record.timeline.get(),
         cluster_id: handle.local_member().cluster_id,
         revision: handle.revision_now().get(),
-        has_leader: is_settled && handle.is_ready() && !handle.is_outdated(),
+        has_leader: is_settled && handle.takes_clients() && !handle.is_outdated(),
         members: u32::try_from(status.members.len()).unwrap_or(u32::MAX),
     }
 }

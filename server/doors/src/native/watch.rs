@@ -9,7 +9,6 @@ use super::ops::watch_id;
 use super::stream::next;
 use super::tags::{self, ReplyKind, tag};
 use super::watch_ids::WatchIds;
-use crate::ask::leader_loss::LeaderLosses;
 use crate::ask::outbox::{self, OpenRequestKind, Outbox, OutboxItem};
 use futures::Stream;
 use oarlock_node::handle::Conn;
@@ -32,14 +31,12 @@ const PROGRESS: u64 = 0;
 /// Implements the `Watch` service.
 pub struct WatchService {
     door: Arc<NativeDoor>,
-    leader_losses: Arc<LeaderLosses>,
 }
 
 impl WatchService {
     /// Creates the service.
     pub fn new(door: Arc<NativeDoor>) -> Self {
-        let leader_losses = LeaderLosses::new(door.handle().clone(), door.limits().election);
-        Self { door, leader_losses }
+        Self { door }
     }
 }
 
@@ -52,7 +49,7 @@ impl Watch for WatchService {
         request: Request<Streaming<v1::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let door = self.door.admit(request.metadata())?;
-        Ok(Response::new(begin(door, request.into_inner(), &self.leader_losses)))
+        Ok(Response::new(begin(door, request.into_inner())))
     }
 }
 
@@ -70,11 +67,7 @@ impl outbox::DoorMessage for WatchStreamMessage {
     }
 }
 
-fn begin(
-    door: Arc<NativeDoor>,
-    incoming: Streaming<v1::WatchRequest>,
-    leader_losses: &Arc<LeaderLosses>,
-) -> WatchResponses {
+fn begin(door: Arc<NativeDoor>, incoming: Streaming<v1::WatchRequest>) -> WatchResponses {
     let outbox = Arc::new(Outbox::new(door.limits().of_stream()));
     let conn = Arc::new(door.open_conn(outbox.clone()));
     let watches = Arc::new(WatchIds::new(door.limits().watches));
@@ -85,7 +78,7 @@ fn begin(
         watches: watches.clone(),
         wants_heartbeats: Notify::new(),
     };
-    let reader = tokio::spawn(reader.run(incoming, leader_losses.next())).abort_handle();
+    let reader = tokio::spawn(reader.run(incoming)).abort_handle();
     WatchResponses { door, outbox, conn, watches, ready: VecDeque::new(), owed: 0, reader }
 }
 
@@ -98,12 +91,10 @@ struct WatchStreamReader {
 }
 
 impl WatchStreamReader {
-    /// Serves the stream until it breaks, or the member has lost its leader.
-    async fn run(self, incoming: Streaming<v1::WatchRequest>, leader_lost: impl Future<Output = ()>) {
+    /// Serves the stream until it breaks.
+    async fn run(self, incoming: Streaming<v1::WatchRequest>) {
         let reason = tokio::select! {
             Err(error) = self.read(incoming) => error,
-            // The other members may go on without this one, and its watches would be silent for ever.
-            () = leader_lost => self.door.error(&Refusal::NoLeader),
             never = self.send_heartbeats() => match never {},
         };
         self.outbox.push(WatchStreamMessage::End(errors::status(reason)));

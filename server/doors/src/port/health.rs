@@ -2,9 +2,9 @@
 //!
 //! | path | healthy if |
 //! | --- | --- |
-//! | `/health` | no alarm is raised, writes are committed, and a linearizable read succeeds; the response is JSON |
+//! | `/health` | no alarm is raised, the member is current, writes are committed, and a linearizable read succeeds; the response is JSON |
 //! | `/livez` | this member can read its own state |
-//! | `/readyz` | the check of `/livez` and a linearizable read succeed, writes are committed, and no data is corrupt |
+//! | `/readyz` | the check of `/livez` and a linearizable read succeed, the member is current, writes are committed, and no data is corrupt |
 //!
 //! A failed check gives a 503 with the reason. A member that is out of space is alive and ready, because clients have
 //! to reach it to delete data.
@@ -23,7 +23,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures::future::join_all;
-use oarlock_node::handle::Handle;
+use oarlock_node::handle::{Handle, MemberFreshness, OutOfService};
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus};
 use oarlock_types::Caller;
 use oarlock_types::Query as StateQuery;
@@ -112,7 +112,7 @@ impl HealthCheck {
                 Err(reason) => Some(reason),
             },
             Self::Leader if !handle.is_ready() => Some("no leader is known to this member".to_owned()),
-            Self::Leader => stalled(&handle.status_now()),
+            Self::Leader => not_current(handle).or_else(|| stalled(&handle.status_now())),
             Self::SerializableRead => read(handle, Consistency::Serializable).await,
             Self::LinearizableRead if handle.follows_etcd() => Some(raised(FOLLOWS_ETCD)),
             Self::LinearizableRead => read(handle, Consistency::Linearizable).await,
@@ -135,10 +135,22 @@ fn alarms(status: &MemberStatus) -> impl Iterator<Item = &'static str> {
         .chain(status.conditions.follows_etcd().then_some(FOLLOWS_ETCD))
 }
 
+fn not_current(handle: &Handle) -> Option<String> {
+    match handle.freshness() {
+        MemberFreshness::Current | MemberFreshness::Leaderless => None,
+        MemberFreshness::SiteCutOff | MemberFreshness::CutOff => Some(OutOfService::NoLeader.to_string()),
+        MemberFreshness::Behind => Some(OutOfService::Behind.to_string()),
+    }
+}
+
 fn stalled(status: &MemberStatus) -> Option<String> {
-    status
-        .are_commits_stalled
-        .then(|| "the cluster takes no writes: they wait for a majority's disks".to_owned())
+    // A follower sees only its own log, so it cannot tell whether the others go on.
+    let reason = if status.leader == status.node {
+        "the cluster takes no writes: they wait for a majority's disks"
+    } else {
+        "this member takes no writes: they wait for its own disk, or for a majority's"
+    };
+    status.are_commits_stalled.then(|| reason.to_owned())
 }
 
 fn raised(alarm: &str) -> String {
@@ -194,7 +206,7 @@ async fn unhealthy(handle: &Handle, asked: &HealthParams) -> Option<String> {
     if is_local {
         return read(handle, Consistency::Serializable).await;
     }
-    read(handle, Consistency::Linearizable).await.or_else(|| stalled(&status))
+    read(handle, Consistency::Linearizable).await.or_else(|| not_current(handle)).or_else(|| stalled(&status))
 }
 
 /// Runs checks at the same time, so that a stuck member takes no longer for many than for one. The response is `ok`, or

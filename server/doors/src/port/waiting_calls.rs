@@ -1,8 +1,10 @@
-//! Middleware that ends gRPC streams and long polls when the member stops serving. Calls in JSON pass through it, too.
+//! Middleware that ends gRPC streams and long polls when the member stops serving, or falls behind. Calls in JSON pass through it, too.
 //!
 //! The status is `UNAVAILABLE` without details, as for a lost connection: clients resume at another member, and assume
 //! nothing about their unanswered writes.
 
+use crate::etcd::leader;
+use crate::native::errors;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -13,7 +15,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::HeaderMap;
 use hyper::body::{Body as HttpBody, Frame};
-use oarlock_node::handle::{Handle, StreamPurpose};
+use oarlock_node::handle::{Handle, OutOfService, StreamPurpose};
+use oarlock_node::request::Refusal;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tonic::Status;
@@ -28,16 +31,15 @@ pub fn end_when_out_of_service(routes: Router, handle: &Handle) -> Router {
 fn purpose(path: &str) -> Option<StreamPurpose> {
     match path {
         "/etcdserverpb.Lease/LeaseKeepAlive" | "/oarlock.v1.Sessions/Stream" => Some(StreamPurpose::Session),
-        "/etcdserverpb.Watch/Watch"
-        | "/v3lockpb.Lock/Lock"
+        "/v3lockpb.Lock/Lock"
         | "/v3electionpb.Election/Campaign"
         | "/v3electionpb.Election/Observe"
-        | "/oarlock.v1.Archive/FollowLog"
         | "/oarlock.v1.Locks/FollowSession"
         | "/oarlock.v1.Pools/FollowMember"
-        | "/oarlock.v1.Pools/Route"
-        | "/oarlock.v1.Sites/WaitUntilCovered"
-        | "/oarlock.v1.Watch/Watch" => Some(StreamPurpose::Changes),
+        | "/oarlock.v1.Sites/WaitUntilCovered" => Some(StreamPurpose::Grant),
+        "/oarlock.v1.Pools/Route" | "/oarlock.v1.Watch/Watch" => Some(StreamPurpose::Watch),
+        "/etcdserverpb.Watch/Watch" => Some(StreamPurpose::EtcdWatch),
+        "/oarlock.v1.Archive/FollowLog" => Some(StreamPurpose::Copy),
         _ => None,
     }
 }
@@ -46,13 +48,34 @@ async fn serve(State(handle): State<Handle>, request: Request, next: Next) -> Re
     let Some(purpose) = purpose(request.uri().path()) else {
         return next.run(request).await;
     };
-    let reason = handle.wait_until_out_of_service(purpose);
-    let mut end = reason.map(|reason| Status::unavailable(reason.to_string())).boxed();
+    let leader_lost = leader::wait_until_lost(&handle, request.headers());
+    let out_of_service = handle.wait_until_out_of_service(purpose);
+    let mut end = Box::pin(async move {
+        // Clients of etcd know the first error by its text.
+        tokio::select! {
+            biased;
+            status = leader_lost => status,
+            reason = out_of_service => end_status(reason, purpose),
+        }
+    });
+
+    // A call that would be ended at once must not queue for a lock first.
+    if let Some(status) = (&mut end).now_or_never() {
+        return status.into_http();
+    }
     tokio::select! {
         biased;
         response = next.run(request) => response.map(|body| Body::new(InterruptibleBody { body, end: Some(end) })),
         status = &mut end => status.into_http(),
     }
+}
+
+fn end_status(reason: OutOfService, purpose: StreamPurpose) -> Status {
+    // A native watch has no unanswered writes, so its error may have details. The protocol promises this code.
+    if reason == OutOfService::NoLeader && purpose == StreamPurpose::Watch {
+        return errors::status(errors::plain(&Refusal::NoLeader));
+    }
+    Status::unavailable(reason.to_string())
 }
 
 /// Response body that ends early with the status of `end`. Frames hold whole messages, so no message is cut.

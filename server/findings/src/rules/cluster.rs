@@ -101,13 +101,20 @@ fn behind(facts: &ClusterFacts, member: &ObservedMember) -> Option<Finding> {
             halt.remedy(),
         ));
     }
+    const REMEDY: &str =
+        "Check its disk, processor and network. A member that copies a snapshot catches up by itself.";
+    if member.facts()?.is_behind {
+        let says = format!("{} does not keep up with the other members.", member.name);
+        let follows = "It confirms no keep-alives, and sends its clients to other members.";
+        return Some(finding(Code::MemberBehind, &member.name, says, follows, REMEDY));
+    }
     let entries = facts.entries_behind(member).filter(|_| facts.is_behind(member))?;
     Some(finding(
         Code::MemberBehind,
         &member.name,
         format!("{} is {} behind.", member.name, counted(entries, "entry", "entries")),
         "Its clients wait, or read old data.",
-        "Check its disk, processor and network. A member that copies a snapshot catches up by itself.",
+        REMEDY,
     ))
 }
 

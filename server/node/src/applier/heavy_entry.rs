@@ -99,6 +99,11 @@ impl fmt::Debug for ApplyDone {
 }
 
 impl Applier {
+    /// Returns true while work on a heavy entry goes on. Waiting for the disk is no such work.
+    pub fn is_applying_heavy_entry(&self) -> bool {
+        matches!(self.heavy_entry, HeavyEntry::Running | HeavyEntry::Done(_))
+    }
+
     /// Applies an entry on another thread, as soon as no flush of the state prevents it.
     pub(super) fn apply_heavy_entry(&mut self, entry: LogEntry) {
         self.heavy_entry = HeavyEntry::Waiting(entry);

@@ -159,28 +159,37 @@ impl PendingKeepAlives {
 
     /// Refuses keep-alives whose deadline has passed.
     pub(super) fn expire(&mut self, now_us: u64, leader: MemberId) -> Vec<(Origin, Refusal)> {
-        let mut refused = Vec::new();
-        let budget = &mut self.budget;
-        let mut is_live = |request: &PendingKeepAlive| {
-            let late = request.limit.is_over(now_us);
-            if late {
-                budget.leave(request.tenant(), ONE_KEEP_ALIVE);
-                let after_ms = request.limit.timeout_ms;
-                let refusal =
-                    if leader.get() == 0 { Refusal::NoLeader } else { Refusal::TimedOut { after_ms } };
-                refused.push((request.origin, refusal));
-            }
-            !late
+        let refusal = |request: PendingKeepAlive| {
+            let after_ms = request.limit.timeout_ms;
+            (
+                request.origin,
+                if leader.get() == 0 { Refusal::NoLeader } else { Refusal::TimedOut { after_ms } },
+            )
         };
-        self.waiting.retain(&mut is_live);
+        self.take_if(|request| request.limit.is_over(now_us)).into_iter().map(refusal).collect()
+    }
+
+    /// Removes the keep-alives that would renew a client's session, and returns their origins.
+    pub(super) fn take_renewals_of_clients(&mut self) -> Vec<Origin> {
+        let taken = self.take_if(|request| !request.is_query && request.caller != Caller::Server);
+        taken.into_iter().map(|request| request.origin).collect()
+    }
+
+    /// Removes and returns the keep-alives that meet the condition, whether they were sent or not.
+    fn take_if(&mut self, condition: impl Fn(&PendingKeepAlive) -> bool) -> Vec<PendingKeepAlive> {
+        let mut taken: Vec<_> = self.waiting.extract_if(.., |request| condition(request)).collect();
         for batch in self.batches.values_mut() {
             batch.requests.retain(|_, requests| {
-                requests.retain(&mut is_live);
+                taken.extend(requests.extract_if(.., |request| condition(request)));
                 !requests.is_empty()
             });
         }
         self.batches.retain(|_, batch| !batch.requests.is_empty());
-        refused
+
+        for request in &taken {
+            self.budget.leave(request.tenant(), ONE_KEEP_ALIVE);
+        }
+        taken
     }
 }
 

@@ -29,6 +29,7 @@ impl RaftDriver {
         }
         self.reset_takeover(now);
         self.reset_site_duties(now);
+        self.marks.leader_changed(leader_term.leader);
         self.read_index.give_up(leader_term, 0);
         self.keep_alives.take_back(leader_term, 0);
         self.to_applier.push(ToApplier::Leader(leader_term));
@@ -37,7 +38,7 @@ impl RaftDriver {
 
     /// Updates the latency of writes after a change of the leader, the voters or the network.
     pub(super) fn update_write_latency(&mut self) {
-        let voters = self.cluster.members.iter().filter(|member| !member.learner).map(|member| member.node);
+        let voters = self.cluster.voters();
         self.writes.set_latency(self.latencies.write_latency_us(self.leader_term.leader, voters));
     }
 

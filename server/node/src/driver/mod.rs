@@ -9,6 +9,7 @@
 //! | [`introductions`] | proof that a member has lost data |
 //! | [`accusations`] | what a member does if it is accused without a proof |
 //! | [`serving`] | the decision whether clients are served |
+//! | [`marks`] | the decision whether this member is current enough to keep its clients |
 //! | [`propose`] | log entries, made of collected writes |
 //! | [`ticks`], [`leadership`], [`snapshot_install`], [`shutdown`] | reactions to these events |
 //! | [`takeover`] | replacement of a slow leader |
@@ -39,6 +40,7 @@ mod keep_alives;
 mod latency;
 mod leadership;
 mod log_notices;
+mod marks;
 mod peer_messages;
 mod propose;
 mod read_index;
@@ -71,6 +73,7 @@ use forwarded_writes::ForwardedWrites;
 use introductions::Introductions;
 use keep_alives::PendingKeepAlives;
 use latency::MemberLatencies;
+use marks::Marks;
 use oarlock_proto::unstable::peer::envelope::Body;
 use oarlock_state::test_assert;
 use oarlock_types::{Command, EntryStamp, MemberId};
@@ -126,6 +129,7 @@ pub struct RaftDriver {
     own_commands: VecDeque<Command>,
     read_index: ReadIndexRounds,
     keep_alives: PendingKeepAlives,
+    marks: Marks,
     admin_requests: PendingAdminRequests,
     admin_queue: AdminQueue,
     levels: ReleaseLevels,
@@ -189,6 +193,7 @@ impl RaftDriver {
             own_commands: VecDeque::new(),
             read_index: ReadIndexRounds::new(options.boot, capacity),
             keep_alives: PendingKeepAlives::new(options.boot, capacity),
+            marks: Marks::new(options.election_us()),
             admin_requests: PendingAdminRequests::new(options.boot),
             admin_queue: AdminQueue::new(options.node, options.boot),
             levels: ReleaseLevels::default(),
@@ -282,7 +287,13 @@ impl RaftDriver {
 
         // Some writes may have waited until the outcome of earlier ones was known.
         let can_propose = self.has_writes_to_propose() && !self.collects_writes(now);
-        can_propose || self.pending_order().is_some() || self.replica.has_ready() || self.fatal.is_some()
+        // A member that is not current may have reached its mark.
+        let may_return = !self.freshness().keeps_sessions();
+        can_propose
+            || may_return
+            || self.pending_order().is_some()
+            || self.replica.has_ready()
+            || self.fatal.is_some()
     }
 
     fn cluster_changed(&mut self, cluster: Arc<ClusterView>) {

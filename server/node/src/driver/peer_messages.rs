@@ -40,6 +40,8 @@ impl RaftDriver {
                 | Body::Caller(_)
                 | Body::Pong(_)
                 | Body::Space(_)
+                | Body::MarkRequest(_)
+                | Body::MarkReply(_)
                 | Body::SitesProgress(_)
                 | Body::Introduction(_)
                 | Body::DigestWanted(_)
@@ -72,6 +74,8 @@ impl RaftDriver {
                 self.send_keep_alive_reply(self.options.node, batch, reply_from_proto(reply));
             }
             Body::Space(report) => self.disk_space.reports.note(now, from, report),
+            Body::MarkRequest(request) => self.receive_mark_request(now, from, request),
+            Body::MarkReply(reply) => self.receive_mark_reply(from, reply),
             Body::Ping(ping) => self.receive_ping(now, from, ping),
             Body::Pong(pong) => self.receive_pong(now, from, pong),
             Body::ChosenForTerm(term) => self.takeover.chosen_for(term),

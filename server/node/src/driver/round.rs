@@ -87,6 +87,8 @@ impl RaftDriver {
             // Latency: before `begin_confirmation` and `work_on_admin_queue`. On the leader, it gives them this
             // member's keep-alives and administrative requests.
             self.send_requests(now);
+            // Latency: before `begin_confirmation`, for the same reason.
+            self.request_mark(now);
             // Latency: before `announce_commit`. An entry carries the commit index without extra messages, and
             // `propose` sets `is_collecting` if one will follow soon.
             self.propose(now);
@@ -119,8 +121,10 @@ impl RaftDriver {
             self.report_log();
         }
 
-        // 5. Finish, also during an installation. Free among these three calls.
+        // 5. Finish, also during an installation. Free among these four calls.
         //
+        // Latency: after step 4, which may give the leader its own mark.
+        self.judge_freshness(now);
         // Required: after `work_on_introductions`; see there. Latency: after all other calls that queue messages.
         self.send_messages(outputs);
         // Latency: before the last `check_fatal`, so that a failed truncation stops the member in this round.
@@ -273,6 +277,7 @@ impl RaftDriver {
 
         self.introductions.has_heard_leader = true;
         self.to_applier.push(ToApplier::Confirmed { round, index, began_us });
+        self.answer_mark_requests(round);
         for PendingReadIndex { caller, limit } in callers {
             match caller {
                 ReadIndexCaller::Own { origin, from, question } => {

@@ -2,10 +2,10 @@
 
 use super::RaftDriver;
 use crate::agreement::{StateReport, StateTrust};
-use crate::handle::OutOfService;
+use crate::handle::{MemberFreshness, OutOfService};
 use crate::io::Now;
 use crate::messages::{DigestMessage, ToApplier};
-use crate::request::{MemberRequest, Refusal};
+use crate::request::{Consistency, MemberRequest, Refusal};
 use oarlock_proto::unstable::peer::DigestReport;
 use oarlock_proto::unstable::peer::envelope::Body;
 use oarlock_types::{Caller, Gate, MemberId};
@@ -27,6 +27,7 @@ impl RaftDriver {
         request: &MemberRequest,
     ) -> Result<(), Refusal> {
         self.check_timeline(request)?;
+        self.check_freshness(caller, request)?;
         let uses_data = match request {
             MemberRequest::Read { query, .. } => query.reads_data(),
             MemberRequest::Write(_) | MemberRequest::Watch(_) | MemberRequest::Znodes(_) => true,
@@ -66,6 +67,23 @@ impl RaftDriver {
             return Err(Refusal::NotProposed { reason: OutOfService::Halted.to_string() });
         }
         self.check_successor()
+    }
+
+    /// Refuses the requests of clients that a member which is not current must leave to others.
+    ///
+    /// Writes are still forwarded. They take effect without this member, and a client of etcd would not repeat a refused
+    /// release of a lock.
+    pub(super) fn check_freshness(&self, caller: &Caller, request: &MemberRequest) -> Result<(), Refusal> {
+        let needs_current = match request {
+            // A client takes a confirmation as proof that it would hear of the loss of a lock.
+            MemberRequest::KeepAlive { .. } | MemberRequest::RenewLease { .. } => true,
+            // Such a read would wait for its whole timeout. Without a leader it may, because no member could answer it.
+            MemberRequest::Read { consistency: Consistency::Linearizable, .. } => {
+                self.freshness() == MemberFreshness::Behind
+            }
+            _ => false,
+        };
+        if needs_current && *caller != Caller::Server { self.check_current() } else { Ok(()) }
     }
 
     pub(super) fn is_address_in_use(&self, now: Now) -> bool {

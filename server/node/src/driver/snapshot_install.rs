@@ -59,8 +59,8 @@ impl RaftDriver {
     }
 
     /// Processes an input while a snapshot is installed, when the replica must not be used. Drops messages of other
-    /// members, which consensus tolerates, and defers other inputs that need the replica. A tick only ends late
-    /// requests.
+    /// members, which consensus tolerates, and defers other inputs that need the replica. A tick only lets time
+    /// pass.
     pub(super) fn defer(&mut self, now: Now, input: CoreInput) {
         match input {
             // The log is durable when the installation ends.
@@ -75,11 +75,18 @@ impl RaftDriver {
             | CoreInput::Scrubbed { .. }
             | CoreInput::SnapshotStaged { .. } => {}
             CoreInput::Tick => {
+                self.age_marks(now);
                 self.expire_requests(now);
                 self.to_applier.push(ToApplier::Input(input));
             }
             // The status only reads the replica, and an operator needs it during a long installation.
             CoreInput::Request { request: MemberRequest::Status, .. } => self.take_input(now, input),
+            // Its client must not wait for the end of the installation to be sent elsewhere.
+            CoreInput::Request { ref caller, ref request, .. }
+                if self.check_freshness(caller, request).is_err() =>
+            {
+                self.take_input(now, input)
+            }
             CoreInput::Request { origin, ref request, bytes, .. } if !self.may_defer(request, bytes) => {
                 let refusal = Refusal::Busy { queue: "requests during the installation of a snapshot" };
                 self.to_applier.push(ToApplier::Reply { origin, result: Err(refusal) });

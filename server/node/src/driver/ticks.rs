@@ -15,6 +15,7 @@ impl RaftDriver {
         self.repeat_introductions(now);
         self.watch_commits(now);
         self.follow_leader_changes(now);
+        self.age_marks(now);
         self.watch_leader(now);
         self.reset_message_count();
         self.exchange_space_reports(now);

@@ -85,7 +85,9 @@ impl Handle {
         let tenant =
             Tenant { caller, from: remote::address(), client: Origin { conn: SINGLE_CALLS, tag }.client() };
         let bundle = BundleLoad::of([&request]);
-        let put = self.shared.mailbox.put_requests(SINGLE_CALLS, tenant, bundle, std::iter::once(request));
+        let put = self.check_core_runs(caller).and_then(|()| {
+            self.shared.mailbox.put_requests(SINGLE_CALLS, tenant, bundle, std::iter::once(request))
+        });
         if let Err(refusal) = put {
             if let Some(record) = self.shared.calls.remove(tag).and_then(|call| call.record) {
                 record.finish(&Err(refusal.clone()));

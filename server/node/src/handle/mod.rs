@@ -5,6 +5,7 @@
 //! | `connection` | connections of doors, whose replies and watch frames go to a [`ReplySink`] |
 //! | `calls` | single requests, whose replies complete a future: [`Handle::call`] |
 //! | `published` | facts that the core publishes, to be read without a request |
+//! | `freshness` | whether the member learns what happens in the cluster |
 //! | `out_of_service` | notices that the member refuses clients, which end streams and long polls |
 //! | `sites` | status of the sites, and waiting until a write is covered |
 //! | `audited_sink` | records requests in the audit log |
@@ -12,12 +13,14 @@
 mod audited_sink;
 mod calls;
 mod connection;
+mod freshness;
 mod local_member;
 mod out_of_service;
 mod published;
 mod sites;
 
 pub use self::connection::Conn;
+pub use self::freshness::{MemberFreshness, mark_lifetime_us};
 pub use self::local_member::LocalMember;
 pub use self::out_of_service::{OutOfService, StreamPurpose};
 pub use crate::mailbox::ReplySink;
@@ -35,7 +38,7 @@ use oarlock_base::net::remote;
 use oarlock_types::{Caller, MemberId};
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 use tokio::sync::watch;
@@ -65,6 +68,9 @@ struct HandleShared {
     sites_time: Mutex<Instant>,
     /// Latest notice that the member refuses clients. It stays when the member serves again.
     out_of_service: watch::Sender<Option<OutOfService>>,
+    freshness: watch::Sender<MemberFreshness>,
+    /// Steps of [`Handle::watch_core`] since the core last published its freshness.
+    silent_steps: AtomicU32,
     stopping: AtomicBool,
     audit: OnceLock<Arc<Audit>>,
 }
@@ -101,6 +107,8 @@ impl Handle {
             sites: watch::Sender::default(),
             sites_time: Mutex::new(Instant::now()),
             out_of_service: watch::Sender::default(),
+            freshness: watch::Sender::default(),
+            silent_steps: AtomicU32::new(0),
             stopping: AtomicBool::new(false),
             audit: OnceLock::new(),
         };

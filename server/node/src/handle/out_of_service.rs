@@ -1,6 +1,6 @@
 //! Notices that the member refuses clients. Doors end their streams and long polls then, which would stay silent.
 
-use super::Handle;
+use super::{Handle, MemberFreshness};
 use crate::agreement::StateTrust;
 
 /// Reason why a member refuses clients. An election or an unconfirmed state is none: requests wait for their end.
@@ -18,21 +18,46 @@ pub enum OutOfService {
     /// The member's state is disputed.
     #[error("this member's data differs from another member's; see `oarlock doctor`")]
     Disputed,
+    /// The member lacks entries that a majority has applied some seconds ago, or its core is blocked.
+    #[error("this member is behind the others; ask another member, or see `oarlock doctor`")]
+    Behind,
+    /// The member has heard of no leader for some seconds.
+    #[error("no leader is known to this member; ask another member")]
+    NoLeader,
 }
 
 /// Purpose of a stream or a long poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamPurpose {
-    /// Waits for changes of the data.
-    Changes,
+    /// Copies data that may be old, as for discovery or an archive.
+    Copy,
+    /// A watch of etcd's API. As in etcd, it stays open while there may be no majority.
+    EtcdWatch,
+    /// Waits for changes of the data. At a following site, it goes on while the link is cut.
+    Watch,
+    /// Waits for something that others may be waiting for in turn, such as a lock or its loss.
+    Grant,
     /// Keeps a session alive, and so outlasts a dispute. No voter lets a client attach to its session during one, so
     /// the session would expire with its locks.
     Session,
 }
 
+impl StreamPurpose {
+    /// Returns true if a member with this freshness ends such a stream, and refuses new ones.
+    pub fn ends_at(self, freshness: MemberFreshness) -> bool {
+        match freshness {
+            MemberFreshness::Current => false,
+            MemberFreshness::Leaderless => matches!(self, Self::Watch),
+            MemberFreshness::SiteCutOff => matches!(self, Self::Grant | Self::Session),
+            MemberFreshness::CutOff => matches!(self, Self::Watch | Self::Grant | Self::Session),
+            MemberFreshness::Behind => !matches!(self, Self::Copy),
+        }
+    }
+}
+
 impl Handle {
     /// Returns true if doors must not answer from their caches, because another site has taken over, or because this
-    /// member's state may be wrong.
+    /// member's state may be wrong. A state that is merely old is not outdated.
     pub fn is_outdated(&self) -> bool {
         self.out_of_service().is_some()
     }
@@ -42,6 +67,22 @@ impl Handle {
         &self,
         purpose: StreamPurpose,
     ) -> impl Future<Output = OutOfService> + Send + use<> {
+        let notice = self.wait_for_notice(purpose);
+        let stale = self.wait_for_freshness(move |freshness| purpose.ends_at(*freshness));
+        let handle = self.clone();
+        async move {
+            tokio::select! {
+                reason = notice => reason,
+                freshness = stale => {
+                    // Most other reasons make a member fall behind, too, and tell the operator more.
+                    let effect = if freshness.lacks_leader() { OutOfService::NoLeader } else { OutOfService::Behind };
+                    handle.out_of_service().unwrap_or(effect)
+                }
+            }
+        }
+    }
+
+    fn wait_for_notice(&self, purpose: StreamPurpose) -> impl Future<Output = OutOfService> + Send + use<> {
         // Earlier notices do not count, because the member may serve again.
         let mut notices = self.shared.out_of_service.subscribe();
         async move {

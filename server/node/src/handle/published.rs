@@ -91,7 +91,7 @@ impl Handle {
         self.shared.status.lock().expect("no code panics while it holds the status")
     }
 
-    fn cluster_slot(&self) -> MutexGuard<'_, Arc<ClusterView>> {
+    pub(super) fn cluster_slot(&self) -> MutexGuard<'_, Arc<ClusterView>> {
         self.shared.cluster.lock().expect("no code panics while it holds the view")
     }
 }

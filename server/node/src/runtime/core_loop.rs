@@ -188,6 +188,7 @@ impl CoreLoop {
         self.feed_core(now, &mut batch, ticked);
         self.batch = batch;
         self.targets.metrics.rounds.inc();
+        let freshness_before = self.core.freshness();
         match self.core.round(self.clock.now()) {
             Ok(more) => self.more = more,
             Err(proof @ (StorageError::DataLost(_) | StorageError::Contradiction(_))) => {
@@ -200,6 +201,9 @@ impl CoreLoop {
 
         self.handle.publish_revision(self.core.revision());
         self.handle.publish_log_time(self.core.log_time_ms());
+        if ticked || self.core.freshness() != freshness_before {
+            self.handle.publish_freshness(self.core.freshness());
+        }
         self.dispatch_outputs();
         self.room_retry_us =
             if self.targets.room.end_round() { now.mono_us + ROOM_RETRY_US } else { u64::MAX };

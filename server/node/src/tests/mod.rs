@@ -4,6 +4,7 @@ mod admin;
 mod careless_clients;
 mod cluster;
 mod failover;
+mod freshness;
 mod halts;
 mod heavy;
 mod reads;

@@ -404,6 +404,7 @@ fn kind(envelope: &Envelope) -> &'static str {
         Some(Body::Introduction(_)) => "message: introduction",
         Some(Body::DigestWanted(_) | Body::DigestReport(_)) => "message: digest",
         Some(Body::Space(_)) => "message: space",
+        Some(Body::MarkRequest(_) | Body::MarkReply(_)) => "message: mark",
         Some(Body::RemovalAhead(_)) => "message: removal ahead",
         Some(Body::Caller(_)) => "message: standing of a caller",
         Some(Body::Ping(_)) => "message: ping",

@@ -22,6 +22,8 @@ use tonic::{Code, Request};
 /// Time in which a member checks at least once whether it still serves.
 const ONE_CHECK: Duration = Duration::from_millis(1_200);
 
+const LONGEST_ELECTIONS: &str = "--election-timeout=50000";
+
 /// A gRPC method, its path in JSON if it waits there, and its first request if it needs one.
 type WaitingMethod = (&'static str, Option<&'static str>, Option<&'static str>);
 
@@ -92,15 +94,16 @@ impl OpenWaits {
             if METHODS[name].is_server_streaming() {
                 socket.peek(&mut [0]).await.expect("the stream begins");
             }
-            let code = if name.starts_with("oarlock") { "UNAVAILABLE" } else { r#""code":14"# };
-            tasks.insert(path, expect_end(socket, code));
+            let codes: &[&str] =
+                if name.starts_with("oarlock") { &["UNAVAILABLE", "NO_LEADER"] } else { &[r#""code":14"#] };
+            tasks.insert(path, expect_end(socket, codes));
         }
 
         let events = send_http(member, "GET /v1/services/a", "text/event-stream", "").await;
         events.peek(&mut [0]).await.expect("the stream begins");
-        tasks.insert("server-sent events", expect_end(events, r#""code":"unavailable""#));
+        tasks.insert("server-sent events", expect_end(events, &[r#""code":"unavailable""#]));
         let poll = send_http(member, "GET /v1/services/a?wait=300s&after=9999", "*/*", "").await;
-        tasks.insert("long poll", expect_end(poll, r#""code":"unavailable""#));
+        tasks.insert("long poll", expect_end(poll, &[r#""code":"unavailable""#]));
 
         let waits = Self(tasks);
         waits.assert_open().await;
@@ -182,15 +185,15 @@ async fn open_zookeeper(port: u16) -> JoinHandle<()> {
     let connect = [44, 0, 0, 0, 3_600_000, 0, 0, 16, 0, 0, 0, 0].map(u32::to_be_bytes).concat();
     let mut socket = send(port, &connect).await;
     socket.read_u32().await.expect("the session is opened");
-    expect_end(socket, "")
+    expect_end(socket, &[""])
 }
 
-fn expect_end(mut socket: TcpStream, expected: &'static str) -> JoinHandle<()> {
+fn expect_end(mut socket: TcpStream, one_of: &'static [&str]) -> JoinHandle<()> {
     tokio::spawn(async move {
         let mut response = Vec::new();
         socket.read_to_end(&mut response).await.expect("the member closes the connection");
         let response = String::from_utf8_lossy(&response);
-        assert!(response.contains(expected), "{response}");
+        assert!(one_of.iter().any(|expected| response.contains(expected)), "{response}");
     })
 }
 
@@ -212,7 +215,30 @@ async fn two_stopped_members() -> Cluster {
     for member in &mut cluster.members {
         assert!(member.stop().await);
     }
+
+    // The first member must not end its waits merely because it has no leader.
+    cluster.members[0].options.flags = vec![LONGEST_ELECTIONS.to_owned()];
     cluster
+}
+
+/// Creates the data that [`WITH_DATA`] needs, and opens every kind of wait.
+async fn open_all_waits(member: &MemberProcess, zookeeper_port: u16) -> OpenWaits {
+    Oarlock::new(&[member.client_url()]).retry(&["pool", "create", "a", "--slots", "1"]).await;
+    post(member, "/v3/lock/lock", r#"{"name":"YQ=="}"#).await;
+    post(
+        member,
+        "/v1/api/Sessions/Open",
+        r#"{"id":7,"timeout_ms":3600000,"secret":"AQEBAQEBAQEBAQEBAQEBAQ=="}"#,
+    )
+    .await;
+
+    let mut waits = OpenWaits::open(member, &[WITHOUT_LEADER, WITH_LEADER, WITH_DATA].concat()).await;
+    waits.0.insert("ZooKeeper", open_zookeeper(zookeeper_port).await);
+    eventually("four candidates wait behind the holder", async || {
+        post(member, "/v3/kv/range", r#"{"key":"YQ==","range_end":"Yg=="}"#).await.contains(r#""count":"5""#)
+    })
+    .await;
+    waits
 }
 
 #[test]
@@ -236,25 +262,42 @@ async fn a_failover_ends_all_waits_at_the_old_site() {
     sites.wait_until_whole().await;
 
     let member = &sites.cluster.members[0];
-    sites.oarlock("a").retry(&["pool", "create", "a", "--slots", "1"]).await;
-    post(member, "/v3/lock/lock", r#"{"name":"YQ=="}"#).await;
-    post(
-        member,
-        "/v1/api/Sessions/Open",
-        r#"{"id":7,"timeout_ms":3600000,"secret":"AQEBAQEBAQEBAQEBAQEBAQ=="}"#,
-    )
-    .await;
-    let mut waits = OpenWaits::open(member, &[WITHOUT_LEADER, WITH_LEADER, WITH_DATA].concat()).await;
-    waits.0.insert("ZooKeeper", open_zookeeper(zookeeper_port).await);
-    eventually("four candidates wait behind the holder", async || {
-        post(member, "/v3/kv/range", r#"{"key":"YQ==","range_end":"Yg=="}"#).await.contains(r#""count":"5""#)
-    })
-    .await;
+    let waits = open_all_waits(member, zookeeper_port).await;
 
     member.pause();
     sites.oarlock("b").retry(&["site", "failover", "b", "--pause", "0"]).await;
     member.resume();
     waits.assert_ended(member).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn a_member_that_hears_nobody_keeps_only_the_waits_that_accept_old_data() {
+    let zookeeper_port = free_ports(1)[0];
+    let mut cluster = Cluster::prepare(2, &[DEFAULT_ELECTIONS]);
+    let listen = format!("--zookeeper-listen=127.0.0.1:{zookeeper_port}");
+    cluster.members[0].options.flags.extend([listen, "--zookeeper-max-session-timeout=1h".to_owned()]);
+    cluster.members.iter_mut().for_each(MemberProcess::start);
+    cluster.wait_risen().await;
+
+    let member = &cluster.members[0];
+    let mut waits = open_all_waits(member, zookeeper_port).await;
+    let stays = [
+        "etcdserverpb.Watch/Watch",
+        "/v3/watch",
+        "oarlock.v1.Archive/FollowLog",
+        "server-sent events",
+        "long poll",
+    ];
+    let staying = OpenWaits(waits.0.extract_if(.., |name, _| stays.contains(name)).collect());
+
+    cluster.members[1].pause();
+    waits.assert_ended(member).await;
+    staying.assert_open().await;
+    assert!(member.http_get("/livez").await.is_some_and(|response| response.starts_with("HTTP/1.1 200")));
+
+    cluster.members[1].resume();
+    cluster.wait_ready().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -271,7 +314,7 @@ async fn an_address_in_use_ends_all_waits_at_a_founder() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long"]
-async fn a_claim_ends_all_waits_but_a_missing_leader_does_not() {
+async fn a_claim_ends_all_waits() {
     let mut cluster = two_stopped_members().await;
     let [member, forced] = &mut cluster.members[..] else { unreachable!("there are two") };
     forced.options.flags.push("--force-new-cluster".to_owned());

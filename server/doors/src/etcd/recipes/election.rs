@@ -2,7 +2,6 @@
 
 use super::super::convert::record;
 use super::super::door::{EtcdDoor, to_i64};
-use super::super::leader;
 use super::claim::{CandidateKey, claim};
 use super::election_queue::ElectionQueues;
 use super::{candidates, observe, recipe};
@@ -85,9 +84,9 @@ impl Election for ElectionService {
         request: Request<LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
         let client = self.door.identify_caller(request.metadata())?;
-        let (metadata, _, LeaderRequest { name }) = request.into_parts();
+        let LeaderRequest { name } = request.into_inner();
         let leaders = observe::leaders(self.door.clone(), self.lines.clone(), client, name);
-        Ok(Response::new(leader::guard(&self.door, &metadata, leaders).boxed()))
+        Ok(Response::new(leaders.boxed()))
     }
 
     async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {

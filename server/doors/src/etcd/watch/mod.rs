@@ -19,7 +19,6 @@ pub mod registry;
 pub mod responses;
 
 use super::door::EtcdDoor;
-use super::leader;
 use crate::ask::outbox::{DoorMessage, OpenRequestKind, Outbox, StreamLimits};
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -62,13 +61,13 @@ impl Watch for EtcdWatchService {
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let client = self.door.identify_caller(request.metadata())?;
-        let (metadata, _, incoming) = request.into_parts();
+        let incoming = request.into_inner();
         let outbox = Arc::new(Outbox::new(BOUNDS));
         let conn = Arc::new(self.door.open_conn(&client, outbox.clone()));
         let registry = Arc::new(WatchRegistry::new(self.door.limits().watches));
         let reader = WatchRequestReader::new(outbox.clone(), conn.clone(), registry.clone());
         let task = tokio::spawn(reader.run(incoming)).abort_handle();
         let answers = EtcdWatchResponses::new(self.door.clone(), outbox, conn, registry, task);
-        Ok(Response::new(leader::guard(&self.door, &metadata, answers).boxed()))
+        Ok(Response::new(answers.boxed()))
     }
 }

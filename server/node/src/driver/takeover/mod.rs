@@ -152,6 +152,12 @@ impl RaftDriver {
         }
     }
 
+    /// Returns true if another member leads, and was heard within half an election timeout.
+    pub(super) fn hears_leader(&self, now: Now) -> bool {
+        let is_recent = now.mono_us < self.takeover.leader_heard_us + self.options.election_us() / 2;
+        is_recent && self.leader_term.leader.get() != 0 && !self.leads()
+    }
+
     /// Begins to count the leader's messages anew. Must be called at each tick.
     pub(super) fn reset_message_count(&mut self) {
         self.takeover.leader_messages = 0;

@@ -1,0 +1,163 @@
+//! Whether the member learns what happens in the cluster. The core judges that by the rule in `driver/marks`, and a
+//! task beside the doors judges a core that is blocked.
+
+use super::{Handle, OutOfService};
+use crate::request::Refusal;
+use oarlock_types::{Caller, Gate};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// Steps in which the core's silence is counted. After a pause of the whole process, only one has passed.
+const SILENT_STEPS_MAX: u32 = 12;
+
+/// Returns for how long a mark keeps its member current, in microseconds.
+pub fn mark_lifetime_us(election_us: u64) -> u64 {
+    (3 * election_us).max(3_000_000)
+}
+
+/// How well a member knows what happens in the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MemberFreshness {
+    /// The member has applied what a majority had applied a few seconds ago.
+    #[default]
+    Current,
+    /// The member has known no leader for three election timeouts. A majority has none either, or the release level is
+    /// too low to ask.
+    Leaderless,
+    /// The member belongs to a following site, and hears nothing of a leader.
+    SiteCutOff,
+    /// The member hears nothing of a leader, so it cannot tell whether the cluster goes on.
+    CutOff,
+    /// The cluster goes on without the member.
+    Behind,
+}
+
+impl MemberFreshness {
+    /// Returns true if the member confirms keep-alives, and keeps clients that wait for a lock.
+    pub fn keeps_sessions(self) -> bool {
+        matches!(self, Self::Current | Self::Leaderless)
+    }
+
+    /// Returns true if the member has heard of no leader for several election timeouts.
+    pub fn lacks_leader(self) -> bool {
+        matches!(self, Self::Leaderless | Self::SiteCutOff | Self::CutOff)
+    }
+}
+
+impl Handle {
+    /// Says whether the member learns what happens in the cluster.
+    pub fn freshness(&self) -> MemberFreshness {
+        *self.shared.freshness.borrow()
+    }
+
+    /// Returns true if new clients should come to this member: it is [ready](Self::is_ready) and current.
+    pub fn takes_clients(&self) -> bool {
+        self.is_ready() && self.freshness().keeps_sessions()
+    }
+
+    /// Returns a future that completes as soon as the member's freshness meets the condition, which may be at once.
+    pub fn wait_for_freshness<F: FnMut(&MemberFreshness) -> bool + Send>(
+        &self,
+        condition: F,
+    ) -> impl Future<Output = MemberFreshness> + Send + use<F> {
+        let mut changes = self.shared.freshness.subscribe();
+        async move {
+            let found = changes.wait_for(condition).await.map(|freshness| *freshness);
+            match found {
+                Ok(freshness) => freshness,
+                // The member has ended, and its connections end with it.
+                Err(_) => std::future::pending().await,
+            }
+        }
+    }
+
+    /// Refuses a client's call while the core is blocked. It would get no reply, and a write would happen late.
+    pub(super) fn check_core_runs(&self, caller: &Caller) -> Result<(), Refusal> {
+        if self.shared.silent_steps.load(Relaxed) > SILENT_STEPS_MAX && *caller != Caller::Server {
+            return Err(Refusal::NotProposed { reason: OutOfService::Behind.to_string() });
+        }
+        Ok(())
+    }
+
+    /// Publishes the core's judgement. Must be called at each tick, to show that the core runs.
+    pub(crate) fn publish_freshness(&self, freshness: MemberFreshness) {
+        self.shared.freshness.send_if_modified(|published| {
+            self.shared.silent_steps.store(0, Relaxed);
+            std::mem::replace(published, freshness) != freshness
+        });
+    }
+
+    /// Makes the member count as behind while its core is blocked for longer than a mark lasts. Runs for ever.
+    pub(crate) async fn watch_core(self, election: Duration) {
+        let step = Duration::from_micros(mark_lifetime_us(election.as_micros() as u64)) / SILENT_STEPS_MAX;
+        loop {
+            tokio::time::sleep(step).await;
+            let cluster = self.cluster_slot().clone();
+            if !cluster.level.allows(Gate::CurrentMembers) || cluster.is_only_voter(self.local_member().node)
+            {
+                continue;
+            }
+
+            // The count is read under the channel's lock, so that this never replaces a newer judgement of the core.
+            self.shared.freshness.send_if_modified(|published| {
+                let is_blocked = self.shared.silent_steps.fetch_add(1, Relaxed) == SILENT_STEPS_MAX;
+                if is_blocked {
+                    *published = MemberFreshness::Behind;
+                }
+                is_blocked
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster_view::ClusterView;
+    use crate::handle::LocalMember;
+    use crate::mailbox::MailboxLimits;
+    use crate::request::MemberRequest;
+    use oarlock_types::ReleaseLevel;
+    use std::sync::Arc;
+    use tokio::time::{advance, sleep};
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// A member whose core does nothing by itself.
+    fn watched(level: ReleaseLevel) -> Handle {
+        let handle = Handle::new(LocalMember::default(), MailboxLimits::default());
+        handle.publish_cluster(Arc::new(ClusterView { level, ..ClusterView::default() }));
+        tokio::spawn(handle.clone().watch_core(SECOND));
+        handle
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_blocked_core_counts_as_behind_until_it_runs_again() {
+        let handle = watched(ReleaseLevel::KNOWN);
+        for _ in 0..3 {
+            sleep(SECOND * 29 / 10).await;
+            assert_eq!(handle.freshness(), MemberFreshness::Current);
+            sleep(SECOND / 2).await;
+            assert_eq!(handle.freshness(), MemberFreshness::Behind);
+            assert!(matches!(handle.call(MemberRequest::Status).await, Err(Refusal::NotProposed { .. })));
+            handle.publish_freshness(MemberFreshness::Current);
+            assert_eq!(handle.check_core_runs(&Caller::Anonymous), Ok(()));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_of_the_whole_process_is_one_step() {
+        let handle = watched(ReleaseLevel::KNOWN);
+        sleep(SECOND).await;
+        advance(60 * SECOND).await;
+        sleep(SECOND).await;
+        assert_eq!(handle.freshness(), MemberFreshness::Current);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn below_its_release_level_the_rule_is_off() {
+        let handle = watched(ReleaseLevel(5));
+        sleep(60 * SECOND).await;
+        assert_eq!(handle.freshness(), MemberFreshness::Current);
+    }
+}
