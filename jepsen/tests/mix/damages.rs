@@ -7,7 +7,7 @@ use oarlock_jepsen::check::damaged_members::{self, ReactionToDamage};
 use serde_json::{Value, json};
 
 /// A change of a history, and the checks that must find it.
-pub(crate) struct Damage {
+pub(crate) struct HistoryDamage {
     /// The bug that the changed history shows.
     pub(crate) what: &'static str,
     pub(crate) found_by: &'static [&'static str],
@@ -45,7 +45,7 @@ fn replace(record: &mut Value, pointer: &str, new: impl Into<Value>) -> Option<(
     Some(())
 }
 
-pub(crate) const STALE_READ: Damage = Damage {
+pub(crate) const STALE_READ: HistoryDamage = HistoryDamage {
     what: "a linearizable read repeats a response from before an acknowledged write",
     found_by: &["linearizable", "revision_order"],
     apply: |history| {
@@ -60,7 +60,7 @@ pub(crate) const STALE_READ: Damage = Damage {
     },
 };
 
-pub(crate) const UNTYPED_ERROR: Damage = Damage {
+pub(crate) const UNTYPED_ERROR: HistoryDamage = HistoryDamage {
     what: "an error does not say whether the operation happened",
     found_by: &["errors"],
     apply: |history| {
@@ -70,13 +70,13 @@ pub(crate) const UNTYPED_ERROR: Damage = Damage {
     },
 };
 
-pub(crate) const DIVERGED_MEMBER: Damage = Damage {
+pub(crate) const DIVERGED_MEMBER: HistoryDamage = HistoryDamage {
     what: "one member ends with another state",
     found_by: &["agreement"],
     apply: |history| replace(last_output(history, "digest", Value::is_object)?, "/digest", "another"),
 };
 
-pub(crate) const LATE_RECOVERY: Damage = Damage {
+pub(crate) const LATE_RECOVERY: HistoryDamage = HistoryDamage {
     what: "the cluster stands still after the last fault",
     found_by: &["availability"],
     apply: |history| {
@@ -93,7 +93,7 @@ pub(crate) const LATE_RECOVERY: Damage = Damage {
     },
 };
 
-pub(crate) const PARTITION_DROPS_NOTHING: Damage = Damage {
+pub(crate) const PARTITION_DROPS_NOTHING: HistoryDamage = HistoryDamage {
     what: "no partition drops a packet",
     found_by: &["activity"],
     apply: |history| {
@@ -103,7 +103,7 @@ pub(crate) const PARTITION_DROPS_NOTHING: Damage = Damage {
     },
 };
 
-pub(crate) const LOST_ADDITIONS: Damage = Damage {
+pub(crate) const LOST_ADDITIONS: HistoryDamage = HistoryDamage {
     what: "a counter is back at zero",
     found_by: &["additions", "counter"],
     apply: |history| {
@@ -112,7 +112,7 @@ pub(crate) const LOST_ADDITIONS: Damage = Damage {
     },
 };
 
-pub(crate) const SWAPPED_APPENDS: Damage = Damage {
+pub(crate) const SWAPPED_APPENDS: HistoryDamage = HistoryDamage {
     what: "one read shows two appends in another order than the others",
     found_by: &["append"],
     apply: |history| {
@@ -122,7 +122,7 @@ pub(crate) const SWAPPED_APPENDS: Damage = Damage {
     },
 };
 
-pub(crate) const MISSED_EVENT: Damage = Damage {
+pub(crate) const MISSED_EVENT: HistoryDamage = HistoryDamage {
     what: "a watch skips the events of an acknowledged write",
     found_by: &["watch"],
     apply: |history| {
@@ -138,7 +138,7 @@ pub(crate) const MISSED_EVENT: Damage = Damage {
     },
 };
 
-pub(crate) const VANISHED_KEY: Damage = Damage {
+pub(crate) const VANISHED_KEY: HistoryDamage = HistoryDamage {
     what: "the key of a living session is missing for one read",
     found_by: &["session"],
     apply: |history| {
@@ -151,7 +151,7 @@ pub(crate) const VANISHED_KEY: Damage = Damage {
     },
 };
 
-pub(crate) const LOST_ELEMENT: Damage = Damage {
+pub(crate) const LOST_ELEMENT: HistoryDamage = HistoryDamage {
     what: "the last read lacks the oldest element",
     found_by: &["set"],
     apply: |history| {
@@ -160,7 +160,7 @@ pub(crate) const LOST_ELEMENT: Damage = Damage {
     },
 };
 
-pub(crate) const REPEATED_TOKEN: Damage = Damage {
+pub(crate) const REPEATED_TOKEN: HistoryDamage = HistoryDamage {
     what: "a lock is granted with the token of an earlier holder",
     found_by: &["lock"],
     apply: |history| {
@@ -171,7 +171,7 @@ pub(crate) const REPEATED_TOKEN: Damage = Damage {
     },
 };
 
-pub(crate) const TWO_OWNERS: Damage = Damage {
+pub(crate) const TWO_OWNERS: HistoryDamage = HistoryDamage {
     what: "an owner relies on its shard until after the next owner has got it",
     found_by: &["owners"],
     apply: |history| {
@@ -185,7 +185,7 @@ pub(crate) const TWO_OWNERS: Damage = Damage {
     },
 };
 
-pub(crate) const HALF_A_TRANSFER: Damage = Damage {
+pub(crate) const HALF_A_TRANSFER: HistoryDamage = HistoryDamage {
     what: "a transfer is in only one of two databases",
     found_by: &["ledgers"],
     apply: |history| {
@@ -193,7 +193,7 @@ pub(crate) const HALF_A_TRANSFER: Damage = Damage {
     },
 };
 
-pub(crate) const REPEATED_ID: Damage = Damage {
+pub(crate) const REPEATED_ID: HistoryDamage = HistoryDamage {
     what: "the first identifier is issued again",
     found_by: &["ids"],
     apply: |history| {
@@ -202,7 +202,7 @@ pub(crate) const REPEATED_ID: Damage = Damage {
     },
 };
 
-pub(crate) const OLD_LEVEL: Damage = Damage {
+pub(crate) const OLD_LEVEL: HistoryDamage = HistoryDamage {
     what: "the release level does not rise after an upgrade",
     found_by: &["upgrade"],
     apply: |history| {
@@ -212,7 +212,7 @@ pub(crate) const OLD_LEVEL: Damage = Damage {
     },
 };
 
-pub(crate) const MISSING_ACCOUNT: Damage = Damage {
+pub(crate) const MISSING_ACCOUNT: HistoryDamage = HistoryDamage {
     what: "a read lacks an account with its money",
     found_by: &["bank"],
     apply: |history| {
@@ -220,7 +220,7 @@ pub(crate) const MISSING_ACCOUNT: Damage = Damage {
     },
 };
 
-pub(crate) const CLEAR_TEXT: Damage = Damage {
+pub(crate) const CLEAR_TEXT: HistoryDamage = HistoryDamage {
     what: "one member keeps its URL without TLS",
     found_by: &["secure"],
     apply: |history| {
@@ -230,7 +230,7 @@ pub(crate) const CLEAR_TEXT: Damage = Damage {
     },
 };
 
-pub(crate) const REPEATED_ADDITION: Damage = Damage {
+pub(crate) const REPEATED_ADDITION: HistoryDamage = HistoryDamage {
     what: "the first addition of a session runs twice",
     found_by: &["once"],
     apply: |history| {
@@ -241,7 +241,7 @@ pub(crate) const REPEATED_ADDITION: Damage = Damage {
     },
 };
 
-pub(crate) const EMPTIED_MEMBER_SERVES: Damage = Damage {
+pub(crate) const EMPTIED_MEMBER_SERVES: HistoryDamage = HistoryDamage {
     what: "a member serves although it has lost its disk",
     found_by: &["damaged_members"],
     apply: |history| {
@@ -249,7 +249,7 @@ pub(crate) const EMPTIED_MEMBER_SERVES: Damage = Damage {
     },
 };
 
-pub(crate) const REPEATED_ITEM: Damage = Damage {
+pub(crate) const REPEATED_ITEM: HistoryDamage = HistoryDamage {
     what: "the first item of a queue is completed a second time",
     found_by: &["queue"],
     apply: |history| {
@@ -258,7 +258,7 @@ pub(crate) const REPEATED_ITEM: Damage = Damage {
     },
 };
 
-pub(crate) const OLD_TOKEN_ACCEPTED: Damage = Damage {
+pub(crate) const OLD_TOKEN_ACCEPTED: HistoryDamage = HistoryDamage {
     what: "a restored cluster accepts a token from before the restore",
     found_by: &["restore"],
     apply: |history| {

@@ -7,18 +7,18 @@
 mod damages;
 mod run;
 
-use damages::Damage;
+use damages::HistoryDamage;
 use nix::sys::signal::Signal;
 use oarlock_faults::check::Judgement;
 use oarlock_test_cluster::{eventually_blocking, send_signal};
-use run::{Run, StartedRun};
+use run::{MixedRun, StartedRun};
 use std::collections::BTreeSet;
 use std::process::Command;
 
 /// Defines a test for each list of runs, and `RUNS` with all of them. The runs of one test share the machine.
 macro_rules! tests {
     ($($name:ident: [$($run:expr),+ $(,)?])+) => {
-        const RUNS: &[Run] = &[$($($run),+),+];
+        const RUNS: &[MixedRun] = &[$($($run),+),+];
         $(
             #[test]
             #[ignore = "needs a quiet machine"]
@@ -34,7 +34,7 @@ const BRIEF: &str = "--time 2s --clients 4 --fault-lasts 500ms --fault-pause 500
 
 tests! {
     registers_under_kills_and_partitions: [
-        Run::of("register", "kill-leader,partition-leader").with_damages(&[
+        MixedRun::of("register", "kill-leader,partition-leader").with_damages(&[
             damages::STALE_READ,
             damages::UNTYPED_ERROR,
             damages::DIVERGED_MEMBER,
@@ -43,45 +43,45 @@ tests! {
         ]),
     ]
     znodes_under_kills_and_partitions: [
-        Run::of("register", "kill-leader,partition-leader").with_flags("--api zookeeper"),
+        MixedRun::of("register", "kill-leader,partition-leader").with_flags("--api zookeeper"),
     ]
     counters_while_the_library_retries_and_hedges: [
-        Run::of("library-counter", "pause-random,partition-leader")
+        MixedRun::of("library-counter", "pause-random,partition-leader")
             .with_flags("--time 8s")
             .with_damages(&[damages::LOST_ADDITIONS]),
     ]
     appends_under_lost_power_and_pauses: [
-        Run::of("append", "power-cut-all,pause-blink").with_damages(&[damages::SWAPPED_APPENDS]),
+        MixedRun::of("append", "power-cut-all,pause-blink").with_damages(&[damages::SWAPPED_APPENDS]),
     ]
-    appends_while_one_member_is_slow: [Run::of("append", "slow-cpu-leader,late-leader,slow-disk-power-cut")]
+    appends_while_one_member_is_slow: [MixedRun::of("append", "slow-cpu-leader,late-leader,slow-disk-power-cut")]
     watches_while_history_is_compacted_and_members_need_snapshots: [
-        Run::of("watch", "compaction,snapshots").with_damages(&[damages::MISSED_EVENT]),
+        MixedRun::of("watch", "compaction,snapshots").with_damages(&[damages::MISSED_EVENT]),
     ]
     sessions_while_the_leader_stands_still: [
-        Run::of("session", "pause-leader,transfer").with_damages(&[damages::VANISHED_KEY]),
+        MixedRun::of("session", "pause-leader,transfer").with_damages(&[damages::VANISHED_KEY]),
     ]
     a_set_under_faults_of_any_kind: [
-        Run::of("set", "replace-member,slow-links").with_damages(&[damages::LOST_ELEMENT]),
+        MixedRun::of("set", "replace-member,slow-links").with_damages(&[damages::LOST_ELEMENT]),
     ]
     locks_while_leaders_die_and_stand_still: [
-        Run::of("lock", "kill-leader,pause-leader").with_damages(&[damages::REPEATED_TOKEN]),
+        MixedRun::of("lock", "kill-leader,pause-leader").with_damages(&[damages::REPEATED_TOKEN]),
     ]
     a_pool_while_members_are_cut_off: [
-        Run::of("pool", "partition-leader,kill-random").with_damages(&[damages::TWO_OWNERS]),
+        MixedRun::of("pool", "partition-leader,kill-random").with_damages(&[damages::TWO_OWNERS]),
     ]
     transfers_while_decisions_are_hard_to_get: [
-        Run::of("transfer", "kill-leader,pause-leader").with_damages(&[damages::HALF_A_TRANSFER]),
+        MixedRun::of("transfer", "kill-leader,pause-leader").with_damages(&[damages::HALF_A_TRANSFER]),
     ]
-    a_pipeline_while_members_die: [Run::of("pipeline", "kill-leader,partition-leader")]
+    a_pipeline_while_members_die: [MixedRun::of("pipeline", "kill-leader,partition-leader")]
     brief_runs_of_the_other_checks: [
-        Run::of("ids", "upgrade").with_flags(BRIEF).with_damages(&[damages::REPEATED_ID, damages::OLD_LEVEL]),
-        Run::of("bank", "secure").with_flags(BRIEF).with_damages(&[damages::MISSING_ACCOUNT, damages::CLEAR_TEXT]),
-        Run::of("once", "lose-disk").with_flags(BRIEF).with_damages(&[
+        MixedRun::of("ids", "upgrade").with_flags(BRIEF).with_damages(&[damages::REPEATED_ID, damages::OLD_LEVEL]),
+        MixedRun::of("bank", "secure").with_flags(BRIEF).with_damages(&[damages::MISSING_ACCOUNT, damages::CLEAR_TEXT]),
+        MixedRun::of("once", "lose-disk").with_flags(BRIEF).with_damages(&[
             damages::REPEATED_ADDITION,
             damages::EMPTIED_MEMBER_SERVES,
         ]),
-        Run::of("queue", "none").with_flags(BRIEF).with_damages(&[damages::REPEATED_ITEM]),
-        Run::of("snapshot", "none").with_flags(BRIEF).with_damages(&[damages::OLD_TOKEN_ACCEPTED]),
+        MixedRun::of("queue", "none").with_flags(BRIEF).with_damages(&[damages::REPEATED_ITEM]),
+        MixedRun::of("snapshot", "none").with_flags(BRIEF).with_damages(&[damages::OLD_TOKEN_ACCEPTED]),
     ]
 }
 
@@ -91,7 +91,8 @@ const FAIL_WITHOUT_DAMAGE: [&str; 3] = ["activity", "exits", "healthy_members"];
 #[test]
 fn every_check_fails_on_a_real_run() {
     let damages = RUNS.iter().flat_map(|run| run.damages);
-    let mut tested: BTreeSet<&str> = damages.flat_map(|damage: &Damage| damage.found_by).copied().collect();
+    let mut tested: BTreeSet<&str> =
+        damages.flat_map(|damage: &HistoryDamage| damage.found_by).copied().collect();
     tested.extend(FAIL_WITHOUT_DAMAGE);
     let all: BTreeSet<&str> = oarlock_jepsen::check::all().iter().map(|check| check.name()).collect();
     assert_eq!(tested, all, "each check needs a damage that it finds, and a run with that damage");
@@ -102,7 +103,7 @@ fn every_check_fails_on_a_real_run() {
 #[ignore = "needs a quiet machine"]
 fn faults_that_drop_no_packet_fail_the_run() {
     let flags = "--nodes 1 --time 1s --fault-lasts 20ms --fault-pause 20ms";
-    let run = Run::of("register", "lossy-links,partition-one").with_flags(flags);
+    let run = MixedRun::of("register", "lossy-links,partition-one").with_flags(flags);
     let Some(finished) = run.start().map(StartedRun::finish) else { return };
 
     let expected =
@@ -116,7 +117,9 @@ fn faults_that_drop_no_packet_fail_the_run() {
 #[test]
 #[ignore = "needs a quiet machine"]
 fn a_healthy_member_that_ends_and_rebuilds_its_state_fails_the_run() {
-    let Some(started) = Run::of("ids", "none").with_flags("--time 2s --clients 4").start() else { return };
+    let Some(started) = MixedRun::of("ids", "none").with_flags("--time 2s --clients 4").start() else {
+        return;
+    };
     eventually_blocking("the servers serve", || started.history_file().is_some());
 
     // With this note, a member replaces its state at its next start.

@@ -1,6 +1,6 @@
 //! Starts `oarlock-jepsen run`, and judges its history with and without damages.
 
-use crate::damages::Damage;
+use crate::damages::HistoryDamage;
 use oarlock_faults::check::{CheckVerdict, Judgement};
 use oarlock_faults::history::History;
 use oarlock_faults::{disk, net};
@@ -21,11 +21,11 @@ const DEFAULT_FLAGS: [[&str; 2]; 4] =
     [["--server", "oarlock"], ["--time", "12s"], ["--fault-lasts", "2s"], ["--fault-pause", "2s"]];
 
 /// A workload with faults, and the damages that its history gets afterwards.
-pub(crate) struct Run {
+pub(crate) struct MixedRun {
     workload: &'static str,
     nemesis: &'static str,
     flags: &'static str,
-    pub(crate) damages: &'static [Damage],
+    pub(crate) damages: &'static [HistoryDamage],
 }
 
 /// A run whose program has not been waited for.
@@ -55,7 +55,7 @@ impl Drop for Store {
 }
 
 /// Makes these runs at the same time. Each must pass, and must fail with each of its damages.
-pub(crate) fn keep_their_promises(runs: &[Run]) {
+pub(crate) fn keep_their_promises(runs: &[MixedRun]) {
     let started: Vec<_> = runs.iter().filter_map(|run| Some((run, run.start()?))).collect();
     // No program may be left running when an assertion fails.
     let finished: Vec<_> = started.into_iter().map(|(run, started)| (run, started.finish())).collect();
@@ -65,7 +65,7 @@ pub(crate) fn keep_their_promises(runs: &[Run]) {
     }
 }
 
-impl Run {
+impl MixedRun {
     pub(crate) const fn of(workload: &'static str, nemesis: &'static str) -> Self {
         Self { workload, nemesis, flags: "", damages: &[] }
     }
@@ -74,7 +74,7 @@ impl Run {
         Self { flags, ..self }
     }
 
-    pub(crate) const fn with_damages(self, damages: &'static [Damage]) -> Self {
+    pub(crate) const fn with_damages(self, damages: &'static [HistoryDamage]) -> Self {
         Self { damages, ..self }
     }
 
@@ -156,8 +156,8 @@ impl FinishedRun {
     }
 
     /// Asserts that exactly the checks that the damage names object to the damaged history.
-    fn assert_found(&self, damage: &Damage) {
-        let Damage { what, found_by, apply } = damage;
+    fn assert_found(&self, damage: &HistoryDamage) {
+        let HistoryDamage { what, found_by, apply } = damage;
         let mut history = self.history.clone();
         assert!(apply(&mut history).is_some(), "the history has no record for this damage: {what}");
 

@@ -3,7 +3,9 @@
 
 mod self_check;
 
-use super::scene::{Answer, Caller, Door, Operator, Proof, Scene, Verdict, methods, path, signed, watch_of};
+use super::scene::{
+    Answer, Caller, Door, Operator, PermissionVerdict, Proof, Scene, methods, path, signed, watch_of,
+};
 use futures::StreamExt;
 use oarlock_client::{Client, Credentials, WatchItem, prefix};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
@@ -253,14 +255,14 @@ const PATHS: &[(&str, &str, PermittedCallers, &str)] = &[
 
 impl PermittedCallers {
     /// Returns what the member must decide for this caller.
-    fn verdict_for(self, caller: &Caller) -> Verdict {
+    fn verdict_for(self, caller: &Caller) -> PermissionVerdict {
         let is_permitted = match (caller.name, self) {
             ("root", _) | (_, All) => true,
             (_, Signed) => caller.shows_something(),
             ("app", whom) => whom == Users,
             _ => false,
         };
-        if is_permitted { Verdict::Permitted } else { Verdict::Refused }
+        if is_permitted { PermissionVerdict::Permitted } else { PermissionVerdict::Refused }
     }
 }
 
@@ -277,7 +279,7 @@ async fn wrong_answers(
     let expected = whom.verdict_for(caller);
     // `app` is logged in, so that another login would not help it.
     let must_log_in =
-        expected == Verdict::Refused && caller.name != "app" && called.starts_with("oarlock.v1.");
+        expected == PermissionVerdict::Refused && caller.name != "app" && called.starts_with("oarlock.v1.");
 
     let mut answers = scene.ask(door, caller, called, &json).await;
     answers.retain(|answer| answer.verdict != expected || answer.needs_login() != must_log_in);
@@ -294,7 +296,7 @@ async fn walk(door: Door, proof: Proof) {
             for answer in wrong_answers(&scene, door, &caller, call).await {
                 wrong.push(format!("{called} by {name}: {answer:?}"));
                 // Each further call might take as long.
-                assert_ne!(answer.verdict, Verdict::Silent, "{}", wrong.join("\n"));
+                assert_ne!(answer.verdict, PermissionVerdict::Silent, "{}", wrong.join("\n"));
             }
         }
     }
@@ -364,7 +366,7 @@ async fn visit(proof: Proof) {
             let answer = scene.http(&caller, (method, path), &body).await;
             if answer.verdict != whom.verdict_for(&caller) {
                 wrong.push(format!("{method} {path} by {name}: {answer:?}"));
-                assert_ne!(answer.verdict, Verdict::Silent, "{}", wrong.join("\n"));
+                assert_ne!(answer.verdict, PermissionVerdict::Silent, "{}", wrong.join("\n"));
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Tests that the check of all calls fails for a real member that gives no answer, or none about permissions.
 
 use super::{Entitled, wrong_answers};
-use crate::scene::{Caller, Door, Proof, Scene, Verdict};
+use crate::scene::{Caller, Door, PermissionVerdict, Proof, Scene};
 use oarlock_test_cluster::Oarlock;
 use std::time::Duration;
 
@@ -10,9 +10,15 @@ const PUT: &str = "oarlock.v1.Kv/Put";
 const KEEP_ALIVE: &str = "etcdserverpb.Lease/LeaseKeepAlive";
 
 /// Makes a call that only root may make, and returns the verdicts that the check objects to.
-async fn objections(scene: &Scene, door: Door, caller: &Caller, called: &str, json: &str) -> Vec<Verdict> {
+async fn objections(
+    scene: &Scene,
+    door: Door,
+    caller: &Caller,
+    called: &str,
+    json: &str,
+) -> Vec<PermissionVerdict> {
     let wrong = wrong_answers(scene, door, caller, &(called, Entitled, json)).await;
-    let mut verdicts: Vec<Verdict> = wrong.iter().map(|answer| answer.verdict).collect();
+    let mut verdicts: Vec<PermissionVerdict> = wrong.iter().map(|answer| answer.verdict).collect();
     // A call may have several paths in JSON.
     verdicts.dedup();
     verdicts
@@ -30,7 +36,12 @@ async fn silence_is_neither_a_permission_nor_a_refusal() {
         for caller in &callers {
             for (called, json) in [(PUT, r#"{"key":"$K"}"#), (KEEP_ALIVE, r#"{"ID":"$S"}"#)] {
                 let found = objections(&scene, door, caller, called, json).await;
-                assert_eq!(found, [Verdict::Silent], "{called} by {} through {door:?}", caller.name);
+                assert_eq!(
+                    found,
+                    [PermissionVerdict::Silent],
+                    "{called} by {} through {door:?}",
+                    caller.name
+                );
             }
         }
     }
@@ -55,7 +66,7 @@ async fn a_late_answer_counts() {
         tokio::time::sleep(Duration::from_millis(500)).await;
         member.resume();
     });
-    assert_eq!(found, DOORS.map(|_| (vec![], vec![Verdict::Refused])));
+    assert_eq!(found, DOORS.map(|_| (vec![], vec![PermissionVerdict::Refused])));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -66,7 +77,10 @@ async fn unavailable_is_no_permission() {
 
     for door in DOORS {
         let wrong = wrong_answers(&scene, door, &root, &(PUT, Entitled, r#"{"key":"$K"}"#)).await;
-        assert!(matches!(&wrong[..], [one] if one.verdict == Verdict::Failed), "{door:?}: {wrong:?}");
+        assert!(
+            matches!(&wrong[..], [one] if one.verdict == PermissionVerdict::Failed),
+            "{door:?}: {wrong:?}"
+        );
         assert!(wrong[0].text.to_lowercase().contains("unavailable"), "{door:?}: {wrong:?}");
     }
 }
@@ -79,7 +93,10 @@ async fn unimplemented_is_no_permission() {
     let sorted = ("etcdserverpb.KV/RangeStream", Entitled, r#"{"key":"$K","sort_order":"DESCEND"}"#);
     for door in [Door::Grpc, Door::Ordinary] {
         let wrong = wrong_answers(&scene, door, &root, &sorted).await;
-        assert!(matches!(&wrong[..], [one] if one.verdict == Verdict::Failed), "{door:?}: {wrong:?}");
+        assert!(
+            matches!(&wrong[..], [one] if one.verdict == PermissionVerdict::Failed),
+            "{door:?}: {wrong:?}"
+        );
         assert!(wrong[0].text.starts_with("Unimplemented"), "{door:?}: {wrong:?}");
     }
 
@@ -87,6 +104,6 @@ async fn unimplemented_is_no_permission() {
     for request in [("GET", "/v3/kv/range"), ("POST", "/v3/kv/nothing"), ("POST", "/v1/api/Doctor/Diagnose")]
     {
         let answer = scene.http(&root, request, "{}").await;
-        assert_eq!(answer.verdict, Verdict::Failed, "{request:?}: {answer:?}");
+        assert_eq!(answer.verdict, PermissionVerdict::Failed, "{request:?}: {answer:?}");
     }
 }

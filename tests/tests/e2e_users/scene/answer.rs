@@ -14,7 +14,7 @@ const ERROR_FIELDS: [&str; 5] = ["/refused", "/frame/cancelled", "/goodbye", "/i
 
 /// Result of a permission check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum PermissionVerdict {
     /// The member has executed the request, or has rejected it for its content.
     Permitted,
     /// The member has refused the caller.
@@ -28,14 +28,14 @@ pub enum Verdict {
 /// The first answer to a request.
 #[derive(Debug)]
 pub struct Answer {
-    pub verdict: Verdict,
+    pub verdict: PermissionVerdict,
     /// The message or the error, for reports. For HTTP, it is the body, or the first line of a stream.
     pub text: String,
 }
 
 impl Answer {
     pub(super) fn silence() -> Self {
-        Self { verdict: Verdict::Silent, text: String::new() }
+        Self { verdict: PermissionVerdict::Silent, text: String::new() }
     }
 
     /// Judges the error of a gRPC call.
@@ -55,11 +55,11 @@ impl Answer {
     pub(super) fn of_message(message: &Value) -> Self {
         let text = message.to_string();
         let verdict = if !ERROR_FIELDS.iter().any(|field| message.pointer(field).is_some()) {
-            Verdict::Permitted
+            PermissionVerdict::Permitted
         } else if is_refusal(&text) {
-            Verdict::Refused
+            PermissionVerdict::Refused
         } else {
-            Verdict::Failed
+            PermissionVerdict::Failed
         };
         Self { verdict, text }
     }
@@ -70,15 +70,15 @@ impl Answer {
         let verdict = match (status, body["code"].as_i64()) {
             (200..300, _) => Self::of_message(body.get("result").unwrap_or(&body)).verdict,
             // The path does not exist.
-            (404, _) if body.is_null() || body["error"] == "Not Found" => Verdict::Failed,
-            (404, _) if body["details"]["code"] == "UNIMPLEMENTED" => Verdict::Failed,
+            (404, _) if body.is_null() || body["error"] == "Not Found" => PermissionVerdict::Failed,
+            (404, _) if body["details"]["code"] == "UNIMPLEMENTED" => PermissionVerdict::Failed,
             // A call in JSON has gRPC's code.
             (_, Some(code)) => {
                 verdict_of_error(Code::from(code as i32), body["message"].as_str().unwrap_or_default())
             }
-            _ if is_refusal(&text) => Verdict::Refused,
-            (404 | 409 | 410, None) => Verdict::Permitted,
-            _ => Verdict::Failed,
+            _ if is_refusal(&text) => PermissionVerdict::Refused,
+            (404 | 409 | 410, None) => PermissionVerdict::Permitted,
+            _ => PermissionVerdict::Failed,
         };
         Self { verdict, text }
     }
@@ -93,16 +93,16 @@ fn is_refusal(text: &str) -> bool {
     REFUSALS.iter().any(|phrase| text.contains(phrase))
 }
 
-fn verdict_of_error(code: Code, message: &str) -> Verdict {
+fn verdict_of_error(code: Code, message: &str) -> PermissionVerdict {
     match code {
-        _ if is_refusal(message) => Verdict::Refused,
+        _ if is_refusal(message) => PermissionVerdict::Refused,
         Code::InvalidArgument
         | Code::NotFound
         | Code::AlreadyExists
         | Code::FailedPrecondition
-        | Code::OutOfRange => Verdict::Permitted,
+        | Code::OutOfRange => PermissionVerdict::Permitted,
         // etcd's locks and elections have this code for all errors, also for a missing quorum.
-        Code::Unknown if message.starts_with("election: ") => Verdict::Permitted,
-        _ => Verdict::Failed,
+        Code::Unknown if message.starts_with("election: ") => PermissionVerdict::Permitted,
+        _ => PermissionVerdict::Failed,
     }
 }

@@ -1,7 +1,7 @@
 //! Makes a single call through one API, and waits for the first answer.
 
 use super::routes::gateway_paths;
-use super::{Answer, Caller, Scene, Verdict, signed};
+use super::{Answer, Caller, PermissionVerdict, Scene, signed};
 use bytes::{Buf, BufMut, Bytes};
 use futures::StreamExt;
 use prost::Message;
@@ -52,8 +52,8 @@ impl Scene {
         // An error would end the stream for all its leases. So a keep-alive is refused by a response without a time to live.
         if method.name() == "LeaseKeepAlive" {
             for answer in &mut answers {
-                if answer.verdict == Verdict::Permitted && !answer.text.contains("\"TTL\"") {
-                    answer.verdict = Verdict::Refused;
+                if answer.verdict == PermissionVerdict::Permitted && !answer.text.contains("\"TTL\"") {
+                    answer.verdict = PermissionVerdict::Refused;
                 }
             }
         }
@@ -76,7 +76,10 @@ impl Scene {
                 }
                 None => exchange(socket, &request).await,
             };
-            answer.unwrap_or_else(|error| Answer { verdict: Verdict::Failed, text: error.to_string() })
+            answer.unwrap_or_else(|error| Answer {
+                verdict: PermissionVerdict::Failed,
+                text: error.to_string(),
+            })
         };
         self.answer_or_silence(answer).await
     }
@@ -141,7 +144,7 @@ async fn grpc(channel: Typed, caller: &Caller, method: &MethodDescriptor, json: 
     loop {
         let reply = match replies.message().await {
             Ok(Some(reply)) => DynamicMessage::decode(method.output(), reply).expect("as described"),
-            Ok(None) => return Answer { verdict: Verdict::Failed, text: "no message".to_owned() },
+            Ok(None) => return Answer { verdict: PermissionVerdict::Failed, text: "no message".to_owned() },
             Err(status) => return Answer::of_status(&status),
         };
         let reply: Value = serde_json::to_value(&reply).expect("plain data");

@@ -4,7 +4,7 @@ mod answer;
 mod ask;
 mod routes;
 
-pub use answer::{Answer, Verdict};
+pub use answer::{Answer, PermissionVerdict};
 pub use ask::{Door, application_path, methods, path};
 pub use routes::{leads_to, routes};
 
