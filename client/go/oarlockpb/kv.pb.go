@@ -960,7 +960,8 @@ func (x *PutSequential) GetOwner() uint64 {
 	return 0
 }
 
-// Inside a transaction, the `options` of a request are ignored.
+// Inside a transaction, an operation's timeout and consistency are ignored. Its other `options`, such as guards, are
+// refused: they belong in `TxnRequest.options`.
 type Op struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Op:

@@ -15,3 +15,5 @@ pub mod metrics;
 pub mod native;
 pub mod pools;
 pub mod port;
+#[cfg(test)]
+mod test_schemas;

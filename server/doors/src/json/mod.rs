@@ -3,9 +3,10 @@
 //! Calls are converted without knowledge of their meaning. The path names the gRPC method ([`JsonApi`]), the schema
 //! describes the JSON of its messages ([`schema`]), and the port's own gRPC services are called within the process
 //! ([`call`]). So calls in JSON get the same checks, refusals and permissions as those in gRPC. Streams are lines of
-//! JSON ([`lines`]).
+//! JSON ([`lines`]). Only [`conditions`] knows what fields mean, because the services never see an unknown one.
 
 mod call;
+mod conditions;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod lines;
@@ -236,8 +237,7 @@ impl JsonCall<'_> {
         if bytes.trim_ascii().is_empty() {
             bytes = b"{}";
         }
-        let (message, _) = self.call.request_from_json(bytes)?;
-        message.ok_or_else(|| Status::invalid_argument("unexpected end of JSON input"))
+        self.call.only_request_from_json(bytes)
     }
 }
 

@@ -2,10 +2,10 @@
 //!
 //! In JSON, fields have the names of the schema, 64-bit numbers are strings, bytes are in base64, values of
 //! enumerations are names, and fields with their default value are left out. Requests may use everything that
-//! Protobuf's JSON mapping allows, and their unknown fields are ignored.
+//! Protobuf's JSON mapping allows, and their unknown fields are ignored, except for [`conditions`].
 
 use super::pieces::JsonPieces;
-use super::{JsonApi, JsonMethod, SchemaError, workers};
+use super::{JsonApi, JsonMethod, SchemaError, conditions, workers};
 use axum::BoxError;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -81,7 +81,7 @@ impl CallSchema {
     /// There is no message if the text ends before the message does.
     ///
     /// # Errors
-    /// The text is not JSON, or does not fit the schema.
+    /// The text is not JSON, does not fit the schema, or has a condition that would be dropped.
     pub(super) fn request_from_json(&self, text: &[u8]) -> Result<(Option<Bytes>, usize), Status> {
         let mut values = serde_json::Deserializer::from_slice(text).into_iter::<serde::de::IgnoredAny>();
         match values.next() {
@@ -91,7 +91,20 @@ impl CallSchema {
             Some(Ok(_)) => {}
         }
         let taken = values.byte_offset();
-        Ok((Some(from_json(self.method.input(), &text[..taken])?), taken))
+        let message = from_json(self.method.input(), &text[..taken])?;
+        conditions::check_request(&self.method.input(), &text[..taken])?;
+        Ok((Some(message), taken))
+    }
+
+    /// Converts the message of a body that has only one. As in etcd, other text may follow it.
+    ///
+    /// # Errors
+    /// The text is not JSON, is incomplete, or does not fit the schema.
+    pub(super) fn only_request_from_json(&self, text: &[u8]) -> Result<Bytes, Status> {
+        let (message, taken) = self.request_from_json(text)?;
+        let message = message.ok_or_else(|| Status::invalid_argument("unexpected end of JSON input"))?;
+        conditions::check_trailing_text(&self.method.input(), &text[taken..])?;
+        Ok(message)
     }
 
     /// Converts a reply to JSON.

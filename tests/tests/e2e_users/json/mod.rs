@@ -1,6 +1,7 @@
 //! Tests of the native API in JSON, below `/v1/api`.
 
 mod calls;
+mod conditions;
 mod connection;
 mod logins;
 mod streams;

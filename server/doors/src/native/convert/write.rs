@@ -54,8 +54,29 @@ fn idempotency(name: v1::IdempotencyKey, not_after_ms: u64) -> Form<IdempotencyK
     Ok(IdempotencyKey { key: name.key, retain_ms: name.retain_ms, not_after_ms, checksum: 0 })
 }
 
-/// Converts a put into an operation of a transaction, without its `options`.
+/// Refuses options of a transaction's operation that could prevent the write. They apply only to a whole request.
+fn check_inner_options(options: Option<&v1::WriteOptions>) -> Form<()> {
+    let Some(v1::WriteOptions { guards, request, idempotency, not_after_ms, timeout_ms: _ }) = options else {
+        return Ok(());
+    };
+    let fields = [
+        ("guards", !guards.is_empty()),
+        ("request", request.is_some()),
+        ("idempotency", idempotency.is_some()),
+        ("not_after_ms", *not_after_ms != 0),
+    ];
+    match fields.into_iter().find(|(_, is_set)| *is_set) {
+        Some((name, _)) => Err(invalid(format!(
+            "an operation within a transaction cannot have its own {name}; use `options.{name}` of the request, \
+             beside `txn`"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Converts a put into an operation of a transaction.
 pub fn put_op(request: v1::PutRequest) -> Form<KvOp> {
+    check_inner_options(request.options.as_ref())?;
     if request.keep_value && !request.value.is_empty() {
         return Err(invalid("keep_value comes with a value; leave one of them out"));
     }
@@ -76,8 +97,9 @@ pub fn put_op(request: v1::PutRequest) -> Form<KvOp> {
     }))
 }
 
-/// Converts a delete into an operation of a transaction, without its `options`.
+/// Converts a delete into an operation of a transaction.
 pub fn delete_op(request: v1::DeleteRequest) -> Form<KvOp> {
+    check_inner_options(request.options.as_ref())?;
     let (range, limit) = match (request.range, request.first_keys) {
         (range, None) => (range, 0),
         (None, Some(first)) if first.limit > 0 => (first.range, first.limit),

@@ -1,5 +1,6 @@
 //! Tests of the conversions with random values: the node must get exactly what the client sent.
 
+mod conditions;
 mod random;
 mod reverse;
 
