@@ -23,6 +23,7 @@
 //! * A block of `go` or `python` without a file name runs at its place in the page, as the body of a program of its own.
 //!   It has a `client`; in Go also a `ctx` and its imports, and it may return an error. A comment `prints: TEXT` is a
 //!   line of its output.
+//! * Blocks of `sql` run in order on each database that their page names; see `sql.rs` of `e2e_manual`.
 //! * `go endless` and `python endless` mark blocks that run until they are stopped. Such a block gets SIGTERM when it has
 //!   printed its lines, and must then end without an error. With `go endless trigger=COMMAND`, the shell repeats the
 //!   command until then.

@@ -10,3 +10,4 @@ mod packages;
 mod pages;
 mod reference;
 mod sizes;
+mod sql;
