@@ -18,7 +18,7 @@
 
 use crate::client::Client;
 use crate::credentials::LoginToken;
-use crate::endpoints::{ClusterEpoch, EndpointConnection};
+use crate::endpoints::{ClusterEpoch, EndpointConnection, StreamBackoff};
 use crate::error::{Error, Result};
 use crate::rpc;
 use crate::types::{KeyRange, KeyValue};
@@ -33,8 +33,6 @@ use tonic::Streaming;
 
 /// Capacity of the queue to a slow consumer. When the queue is full, the server waits, too.
 const WAITING_MAX: usize = 128;
-/// Pause before a broken watch is resumed.
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// Item that a watch delivers.
 #[derive(Clone, Debug, PartialEq)]
@@ -230,7 +228,8 @@ impl<T: Send + 'static> WatchHandle<T> {
     ) -> Self {
         let (items, receiver) = mpsc::channel(WAITING_MAX);
         let token = LoginToken::default();
-        let follower = WatchTask { client, create, epoch, ask_every, items, convert, token };
+        let backoff = StreamBackoff::default();
+        let follower = WatchTask { client, create, epoch, ask_every, items, convert, token, backoff };
         Self { items: receiver, task: tokio::spawn(follower.run()) }
     }
 
@@ -259,6 +258,7 @@ struct WatchTask<T> {
     convert: fn(Kind) -> Option<T>,
     /// Token with which the latest stream was opened.
     token: LoginToken,
+    backoff: StreamBackoff,
 }
 
 impl<T: Send + 'static> WatchTask<T> {
@@ -272,7 +272,7 @@ impl<T: Send + 'static> WatchTask<T> {
                 let _ = self.items.send(Err(error)).await;
                 return;
             }
-            tokio::time::sleep(PAUSE.mul_f64(rand::random_range(0.5..1.5))).await;
+            self.backoff.wait().await;
         }
     }
 
@@ -369,6 +369,7 @@ impl<T: Send + 'static> WatchTask<T> {
                 return Err(Error::from_wire(cancelled.error.clone().unwrap_or_default()));
             }
         }
+        self.backoff.reset();
         Ok((self.convert)(kind))
     }
 }
@@ -399,6 +400,7 @@ mod tests {
             items,
             convert,
             token: LoginToken::default(),
+            backoff: StreamBackoff::default(),
         };
         for frame in frames {
             follower.item(frame).expect("not an end");

@@ -6,7 +6,7 @@ mod fake;
 use fake::{FakeCluster, skip_time};
 use oarlock_client::{Client, Error, Session, SessionState};
 use oarlock_wait::{NEVER, PATIENCE, eventually, finished, stays_pending};
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 async fn session(cluster: &FakeCluster) -> Session {
@@ -54,28 +54,63 @@ async fn refused_writes_are_repeated_and_malformed_ones_are_not() {
     assert!(matches!(malformed, Err(Error::Invalid { .. })), "{malformed:?}");
 }
 
+/// Cuts the session's member off, and lets this many hundredths of the timeout pass, more than a third. Returns the
+/// member's position.
+async fn cut_off_for(cluster: &FakeCluster, session: &Session, percent: u32) -> usize {
+    // The response to a keep-alive that has become due arrives before that to the second write.
+    let settle = async || {
+        for _ in 0..2 {
+            session.put("a", "1").await.expect("the member takes writes");
+        }
+    };
+    settle().await;
+    let used =
+        cluster.faults.iter().position(|faults| faults.attached.load(SeqCst) > 0).expect("one is used");
+    cluster.faults[used].cut_off.store(true, SeqCst);
+    skip_time(session.timeout() * percent / 100).await;
+    settle().await;
+    used
+}
+
 #[tokio::test]
 async fn a_member_without_a_quorum_is_left_before_the_session_is_in_danger() {
     let cluster = FakeCluster::start(2).await;
     let session = session(&cluster).await;
-    session.put("a", "1").await.expect("a healthy cluster");
-    let used =
-        cluster.faults.iter().position(|faults| faults.attached.load(SeqCst) > 0).expect("one is used");
-    cluster.faults[used].cut_off.store(true, SeqCst);
-
     let timeout = session.timeout();
-    skip_time(timeout * 7 / 20).await;
-    // The response to the keep-alive that has become due arrives before that to the second write.
-    for _ in 0..2 {
-        session.put("a", "1").await.expect("the member still takes writes");
-    }
-    skip_time(timeout * 7 / 20).await;
+    let used = cut_off_for(&cluster, &session, 62).await;
+    // No keep-alive becomes due in this time.
+    skip_time(timeout / 100).await;
 
     // The rest of the validity is longer than this wait may take.
     eventually("the session is confirmed", async || session.valid_for() > timeout / 2).await;
     assert!(session.valid_for() <= timeout);
     assert_eq!(session.state(), SessionState::Healthy);
     assert!(cluster.faults[1 - used].attached.load(SeqCst) > 0, "it went to the other");
+}
+
+#[tokio::test]
+async fn a_session_that_moves_to_a_member_without_a_quorum_is_kept_alive_at_another() {
+    let cluster = FakeCluster::start(2).await;
+    // The skipped time counts towards the wait below, which one attempt to attach must outlast.
+    let session = session_with_timeout(&cluster, PATIENCE * 5).await;
+    let timeout = session.timeout();
+    let used = cut_off_for(&cluster, &session, 55).await;
+    for (position, faults) in cluster.faults.iter().enumerate() {
+        faults.lags.store(true, SeqCst);
+        faults.cut_off.store(position != used, SeqCst);
+    }
+    cluster.faults[used].cut.notify_one();
+
+    // Each attempt to attach gets only a small part of its time.
+    let attempts = AtomicUsize::new(0);
+    eventually("the session is confirmed", async || {
+        let hanging = cluster.faults.iter().map(|faults| faults.hanging.load(SeqCst)).sum();
+        if attempts.swap(hanging, SeqCst) < hanging {
+            skip_time(timeout / 20).await;
+        }
+        session.valid_for() > timeout / 2
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -1,4 +1,5 @@
-//! The growing pause between attempts to connect, which all calls and streams of a client share.
+//! Growing pauses: between attempts to connect, which all calls and streams of a client share, and between those of one
+//! stream to resume.
 
 use crate::error::Error;
 use std::time::{Duration, Instant};
@@ -7,6 +8,8 @@ use std::time::{Duration, Instant};
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// Longest pause. The calls and a session together then make fewer than ten attempts a second.
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
+/// Longest pause of a stream, before its jitter.
+const LONGEST_STREAM_PAUSE: Duration = Duration::from_millis(300);
 const GROWTH: f64 = 1.5;
 
 /// Failures since the client last reached a member.
@@ -47,6 +50,26 @@ impl ConnectBackoff {
     }
 }
 
+/// Pause before a stream is opened again. A member that is behind or cut off accepts connections and refuses streams at
+/// once, and a client may know no other.
+#[derive(Default)]
+pub(crate) struct StreamBackoff {
+    pause: Duration,
+}
+
+impl StreamBackoff {
+    /// Records that a member has accepted the stream, so the next pause is short.
+    pub(crate) fn reset(&mut self) {
+        self.pause = Duration::ZERO;
+    }
+
+    /// Waits after a failure. The time is random, so that the clients of a failed member do not all return at once.
+    pub(crate) async fn wait(&mut self) {
+        self.pause = self.pause.mul_f64(GROWTH).clamp(FIRST_PAUSE, LONGEST_STREAM_PAUSE);
+        tokio::time::sleep(self.pause.mul_f64(rand::random_range(0.5..1.5))).await;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -60,5 +83,20 @@ mod tests {
         };
         assert_eq!([next(), next(), next(), next()], [0, 0, 50, 75]);
         assert_eq!((0..100).map(|_| next()).max(), Some(400));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_moves_at_once_but_slows_down_while_it_is_refused() {
+        let mut backoff = StreamBackoff::default();
+        let begun = tokio::time::Instant::now();
+        for _ in 0..100 {
+            backoff.wait().await;
+        }
+        assert!((14..46).contains(&begun.elapsed().as_secs()), "{:?}", begun.elapsed());
+
+        backoff.reset();
+        let begun = tokio::time::Instant::now();
+        backoff.wait().await;
+        assert!(begun.elapsed() < 2 * FIRST_PAUSE);
     }
 }

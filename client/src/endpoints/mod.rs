@@ -20,6 +20,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use backoff::StreamBackoff;
 pub use binding::ClusterChangeKind;
 pub(crate) use channel::{ClusterEpoch, MemberChannel};
 pub(crate) use connect::{ConnectOptions, MESSAGE_BYTES_MAX};

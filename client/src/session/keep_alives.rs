@@ -3,8 +3,9 @@
 use super::BootInstant;
 use crate::calls::PAUSED_RETRY;
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep_until};
 
 /// Keep-alives of one stream.
 pub(super) struct KeepAlives {
@@ -12,16 +13,18 @@ pub(super) struct KeepAlives {
     /// Number and time of each keep-alive without a response.
     sent: VecDeque<(u64, BootInstant)>,
     next: u64,
-    /// Time at which the latest confirmed keep-alive was sent, the stream began, or the member reported a pause.
-    confirmed: Instant,
+    /// Timer for the next confirmation. It counts from when the latest confirmed keep-alive was sent, the session began
+    /// to attach, or the member reported a pause.
+    overdue: Pin<Box<Sleep>>,
     /// True if the member has reported a pause since the last confirmation.
     is_paused: bool,
 }
 
 impl KeepAlives {
-    /// Creates the keep-alives for a session with this timeout, on a stream that begins now.
-    pub(super) fn new(timeout: Duration, now: Instant) -> Self {
-        Self { timeout, sent: VecDeque::new(), next: 1, confirmed: now, is_paused: false }
+    /// Creates the keep-alives for a session with this timeout, which began to attach to the stream at `begun`.
+    pub(super) fn new(timeout: Duration, begun: Instant) -> Self {
+        let overdue = Box::pin(sleep_until(begun + confirmation_limit(timeout)));
+        Self { timeout, sent: VecDeque::new(), next: 1, overdue, is_paused: false }
     }
 
     /// Returns the interval between two keep-alives.
@@ -61,13 +64,13 @@ impl KeepAlives {
 
     /// Records that a keep-alive that was sent at this time was confirmed.
     pub(super) fn confirm(&mut self, sent: Instant) {
-        self.confirmed = self.confirmed.max(sent);
+        self.restart_timer(sent);
         self.is_paused = false;
     }
 
     /// Records that the pause has rejected a write. So the member has a quorum, and no other would confirm the session.
     pub(super) fn note_pause(&mut self, now: Instant) {
-        self.confirmed = now;
+        self.restart_timer(now);
         self.is_paused = true;
     }
 
@@ -75,19 +78,30 @@ impl KeepAlives {
         self.is_paused
     }
 
-    /// Returns whether the server has confirmed nothing for too long, because it is cut off or hangs. A third
-    /// of the timeout is then left to find another server.
-    pub(super) fn is_overdue(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.confirmed) >= self.timeout * 2 / 3
+    /// Completes when the member has confirmed nothing for too long, because it is cut off or hangs. Cancel safe.
+    pub(super) async fn overdue(&mut self) {
+        self.overdue.as_mut().await;
     }
+
+    fn restart_timer(&mut self, from: Instant) {
+        let deadline = self.overdue.deadline().max(from + confirmation_limit(self.timeout));
+        self.overdue.as_mut().reset(deadline);
+    }
+}
+
+/// Returns the time after which a session leaves a member that confirms nothing. More than a third of the timeout is
+/// then left, so the session can reach another member before it is in jeopardy. An earlier move would cost sessions in a
+/// cluster whose members are all slow, because the response that is under way is lost with the stream.
+fn confirmation_limit(timeout: Duration) -> Duration {
+    timeout * 5 / 8
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_confirmation_counts_from_when_its_keep_alive_was_sent() {
+    #[tokio::test]
+    async fn a_confirmation_counts_from_when_its_keep_alive_was_sent() {
         let start = BootInstant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut keep_alives = KeepAlives::new(Duration::from_millis(900), start.instant());
@@ -98,13 +112,20 @@ mod tests {
         assert_eq!(keep_alives.take_response(99), None);
     }
 
-    #[test]
-    fn a_server_that_confirms_nothing_is_left_in_time() {
+    #[tokio::test(start_paused = true)]
+    async fn a_member_that_confirms_nothing_is_left_with_more_than_a_third_of_the_timeout() {
         let start = Instant::now();
-        let at = |ms| start + Duration::from_millis(ms);
-        let mut keep_alives = KeepAlives::new(Duration::from_millis(900), start);
-        assert!(!keep_alives.is_overdue(at(599)) && keep_alives.is_overdue(at(600)));
-        keep_alives.confirm(at(300));
-        assert!(!keep_alives.is_overdue(at(899)) && keep_alives.is_overdue(at(900)));
+        let mut keep_alives = KeepAlives::new(Duration::from_secs(8), start);
+        keep_alives.overdue().await;
+        assert_eq!(start.elapsed().as_secs(), 5);
+
+        keep_alives.confirm(start + Duration::from_secs(3));
+        keep_alives.confirm(start + Duration::from_secs(1));
+        keep_alives.overdue().await;
+        assert_eq!(start.elapsed().as_secs(), 8, "the latest keep-alive counts");
+
+        keep_alives.note_pause(Instant::now());
+        keep_alives.overdue().await;
+        assert_eq!(start.elapsed().as_secs(), 13);
     }
 }

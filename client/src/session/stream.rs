@@ -21,7 +21,7 @@ pub(super) struct SessionStream {
     /// Unbounded channel, so that sending never waits. A bounded one could cause a deadlock: a session that waits here
     /// does not read responses, and a server whose responses are not read accepts no more requests. The channel still
     /// cannot grow without limit. It contains at most the operations without a response (`UNANSWERED_MAX`), one begin
-    /// and one end of each watch, and the keep-alives of two thirds of the timeout, because a stream that confirms none
+    /// and one end of each watch, and the keep-alives of less than the timeout, because a stream that confirms none
     /// of them for so long is replaced.
     frames: mpsc::UnboundedSender<v1::ClientFrame>,
     incoming: Streaming<v1::ServerFrame>,

@@ -17,6 +17,7 @@ use super::watches::{NewWatches, SessionWatches};
 use crate::calls::{PAUSED_RETRY, not_sent};
 use crate::client::Client;
 use crate::credentials::LoginToken;
+use crate::endpoints::StreamBackoff;
 use crate::error::{Error, Result};
 use crate::liveness_probe::LivenessProbe;
 use bytes::Bytes;
@@ -26,7 +27,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-/// Pause before the session attaches to another member, or repeats operations that were refused.
+/// Pause before the session repeats operations that were refused, or attaches again after a login.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Minimum time limit for a member's response when the session attaches to it.
 const ATTACH_TIME_MIN: Duration = Duration::from_millis(500);
@@ -113,16 +114,18 @@ impl SessionTask {
     /// Attaches the session to one member after another, and carries its operations, until it ends.
     async fn run(mut self) {
         tokio::spawn(expiry_warning::watch(Arc::downgrade(&self.validity), self.timeout));
+        let mut backoff = StreamBackoff::default();
         loop {
             let url = self.client.inner.endpoints.next_url_for_stream().await;
             let chosen_at = Instant::now();
             let end = match self.attach(&url).await {
                 Ok((stream, probe)) => {
+                    backoff.reset();
                     self.slow_member.begin_stream(&url, stream.channel.clone(), chosen_at);
                     let client = self.client.clone();
                     let channel = stream.channel.clone();
                     let end = tokio::select! {
-                        end = self.run_stream(stream, probe) => end,
+                        end = self.run_stream(stream, probe, chosen_at) => end,
                         never = client.keep_members_current(&channel.url) => match never {},
                         () = client.inner.endpoints.wait_for_move(channel.epoch) => StreamEnd::Moved,
                     };
@@ -147,8 +150,7 @@ impl SessionTask {
                     if self.commands.is_closed() && self.pipeline.is_empty() {
                         return;
                     }
-                    // The pause is random, so that the clients of a failed member do not all return at once.
-                    tokio::time::sleep(PAUSE.mul_f64(rand::random_range(0.5..1.5))).await;
+                    backoff.wait().await;
                 }
             }
         }
@@ -199,8 +201,12 @@ impl SessionTask {
             timeout,
         };
         let attached = SessionStream::attach(session, (url, silence_limit), hello, &self.token);
+        let attached = tokio::select! {
+            attached = tokio::time::timeout(timeout, attached) => attached,
+            never = session.keep_alive_elsewhere(url) => match never {},
+        };
 
-        match tokio::time::timeout(timeout, attached).await {
+        match attached {
             Ok(Ok((stream, probe, welcome))) => {
                 // This comes first: a session that has lost writes in a failover must not look valid again.
                 self.seen.attach(&welcome).map_err(StreamEnd::Lost)?;
@@ -217,9 +223,14 @@ impl SessionTask {
         }
     }
 
-    /// Sends operations over one stream until the stream ends.
-    async fn run_stream(&mut self, mut stream: SessionStream, mut probe: LivenessProbe) -> StreamEnd {
-        let mut keep_alives = KeepAlives::new(self.timeout, Instant::now());
+    /// Sends operations over one stream until the stream ends. The session began to attach to it at `begun`.
+    async fn run_stream(
+        &mut self,
+        mut stream: SessionStream,
+        mut probe: LivenessProbe,
+        begun: Instant,
+    ) -> StreamEnd {
+        let mut keep_alives = KeepAlives::new(self.timeout, begun);
         let mut ticks = tokio::time::interval(keep_alives.interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut batch = Vec::new();
@@ -276,6 +287,7 @@ impl SessionTask {
                     is_leaving = true;
                     Ok(())
                 }
+                () = keep_alives.overdue() => Err(StreamEnd::Disconnected),
                 _ = ticks.tick() => self.send_keep_alive(&stream, &mut keep_alives),
             };
         }
@@ -439,10 +451,6 @@ impl SessionTask {
     }
 
     fn send_keep_alive(&self, stream: &SessionStream, keep_alives: &mut KeepAlives) -> StreamResult {
-        // The member may be cut off from the quorum. Leave it while there is time to reach another one.
-        if keep_alives.is_overdue(Instant::now()) {
-            return Err(StreamEnd::Disconnected);
-        }
         // This stream outlives its token, but the next one needs a valid token at once.
         if let Some(login) = &self.client.inner.login {
             login.renew_if_due(&stream.channel);

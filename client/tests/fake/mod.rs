@@ -43,6 +43,8 @@ pub struct Faults {
     pub cut_off: AtomicBool,
     /// True if new streams get no response, as if applying lagged. Only then are unary keep-alives confirmed.
     pub lags: AtomicBool,
+    /// Number of streams that got no response because of that.
+    pub hanging: AtomicUsize,
     /// Id of the cluster in the responses to unary keep-alives. A failover changes it.
     pub cluster_id: AtomicU64,
     /// Breaks a stream when notified.
@@ -250,6 +252,7 @@ impl Sessions for FakeMember {
         request: Request<Streaming<v1::ClientFrame>>,
     ) -> Result<Response<Self::StreamStream>, Status> {
         if self.faults.lags.load(SeqCst) {
+            self.faults.hanging.fetch_add(1, SeqCst);
             return std::future::pending().await;
         }
         let member = self.clone();
@@ -291,7 +294,8 @@ impl Sessions for FakeMember {
         _: Request<v1::KeepAliveRequest>,
     ) -> Result<Response<v1::KeepAliveResponse>, Status> {
         let timeout_ms = self.state.lock().expect("no panic").timeout_ms;
-        let valid_for_ms = if self.faults.lags.load(SeqCst) { timeout_ms } else { 0 };
+        let confirms = self.faults.lags.load(SeqCst) && !self.faults.cut_off.load(SeqCst);
+        let valid_for_ms = if confirms { timeout_ms } else { 0 };
         let header = v1::Header { cluster_id: self.faults.cluster_id.load(SeqCst), ..Default::default() };
         Ok(Response::new(v1::KeepAliveResponse { header: Some(header), session: 7, valid_for_ms }))
     }

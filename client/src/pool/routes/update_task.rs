@@ -3,7 +3,7 @@
 use super::{RouteCache, table_file};
 use crate::client::Client;
 use crate::credentials::LoginToken;
-use crate::endpoints::{EndpointConnection, MESSAGE_BYTES_MAX};
+use crate::endpoints::{EndpointConnection, MESSAGE_BYTES_MAX, StreamBackoff};
 use crate::error::{Error, Result};
 use bytes::Bytes;
 use oarlock_proto::v1::{self, pools_client::PoolsClient};
@@ -15,8 +15,6 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tonic::Streaming;
 
-/// Pause before a broken stream is replaced.
-const PAUSE: Duration = Duration::from_millis(100);
 /// Minimum time between two writes of the file.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time without a message, after which the stream is replaced. Servers send messages more often than this, even
@@ -57,7 +55,8 @@ pub(super) fn begin(
     let is_known = cache.read().version > 0;
     let (first, token) = ((!is_known).then_some(first), LoginToken::default());
     let origins = client.inner.endpoints.epoch().origins;
-    let task = RouteUpdateTask { client, pool, cache, file, first, token, origins };
+    let backoff = StreamBackoff::default();
+    let task = RouteUpdateTask { client, pool, cache, file, first, token, origins, backoff };
     (tokio::spawn(task.run()).abort_handle(), FirstTable { received, deadline })
 }
 
@@ -71,6 +70,7 @@ struct RouteUpdateTask {
     token: LoginToken,
     /// Number of the client's recoveries and replacements when the table was read.
     origins: u32,
+    backoff: StreamBackoff,
 }
 
 /// File that stores the routes, and the version that it contains.
@@ -92,7 +92,7 @@ impl RouteUpdateTask {
                 return;
             }
             // A pool that does not exist may be created (again).
-            tokio::time::sleep(PAUSE.mul_f64(rand::random_range(0.5..1.5))).await;
+            self.backoff.wait().await;
         }
     }
 
@@ -119,6 +119,7 @@ impl RouteUpdateTask {
         loop {
             let response = self.next(&mut incoming).await?;
             self.origins = origins;
+            self.backoff.reset();
             if self.cache.take(response)
                 && let Some(file) = &mut self.file
             {
