@@ -1,7 +1,10 @@
 //! Tests etcd's Lock and Election services with real processes, as their clients use them.
 
+use oarlock_proto::etcd::etcdserverpb::kv_client::KvClient;
 use oarlock_proto::etcd::etcdserverpb::lease_client::LeaseClient;
-use oarlock_proto::etcd::etcdserverpb::{LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest};
+use oarlock_proto::etcd::etcdserverpb::{
+    LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, RangeRequest,
+};
 use oarlock_proto::etcd::v3electionpb::election_client::ElectionClient;
 use oarlock_proto::etcd::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
@@ -89,8 +92,7 @@ async fn a_lock_is_handed_on_in_order() {
     let second = won(second).await;
     assert_eq!(second.key, "l/12");
     assert!(stays_pending(QUIET, &mut fourth).await);
-    let unlock = UnlockRequest { key: second.key };
-    LockClient::new(patient(&cluster.members[0]).await).unlock(unlock).await.expect("unlocked");
+    unlock(&cluster, "l/12").await;
     assert_eq!(won(fourth).await.key, "l/14");
 
     let nobody = lock(&cluster.members[0], 0x99).await.expect_err("no such lease");
@@ -128,6 +130,75 @@ async fn a_caller_that_goes_away_leaves_nothing_behind() {
     // The server's own lease would also end by itself, after a minute.
     let history = oarlock.text(&["history", "--prefix", "l/"]);
     assert!(history.contains("closed") && !history.contains("timed out"), "{history}");
+}
+
+/// Returns how often a key was written; zero if it does not exist.
+async fn version(cluster: &Cluster, key: &'static str) -> i64 {
+    let request = RangeRequest { key: key.into(), ..RangeRequest::default() };
+    let found = KvClient::new(patient(&cluster.members[0]).await).range(request).await.expect("reads go on");
+    found.get_ref().kvs.first().map_or(0, |record| record.version)
+}
+
+async fn unlock(cluster: &Cluster, key: &'static str) {
+    let mut client = LockClient::new(patient(&cluster.members[0]).await);
+    client.unlock(UnlockRequest { key: key.into() }).await.expect("unlocked");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_latest_call_of_a_lease_removes_its_key() {
+    let cluster = Cluster::start(1, &[]).await;
+    let member = &cluster.members[0];
+    grant(member, 0x41).await;
+    grant(member, 0x42).await;
+    lock(member, 0x41).await.expect("nobody has it");
+    let first = wait_in_line(&cluster, 0, 0x42).await;
+    let mut repetition = wait_in_line(&cluster, 0, 0x42).await;
+    eventually("the repetition has the key", async || version(&cluster, "l/42").await == 2).await;
+
+    first.abort();
+    assert!(stays_pending(QUIET, &mut repetition).await, "the cancelled call leaves the key alone");
+    repetition.abort();
+    eventually("the waiter's key is gone", async || !has(&cluster, "l/42").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn calls_that_a_frozen_member_ends_late_cost_their_repetitions_nothing() {
+    let cluster = Cluster::start(3, &[]).await;
+    let follower = if cluster.leader().await == 2 { 1 } else { 2 };
+    let frozen = &cluster.members[follower];
+    for lease in 0x51..=0x54 {
+        grant(&cluster.members[0], lease).await;
+    }
+    lock(&cluster.members[0], 0x51).await.expect("nobody has it");
+
+    // The member freezes with a call that has created its key, and with one that has taken a key over.
+    let original = wait_in_line(&cluster, 0, 0x52).await;
+    let taken_over = wait_in_line(&cluster, follower, 0x52).await;
+    eventually("the key is taken over", async || version(&cluster, "l/52").await > 1).await;
+    let created = wait_in_line(&cluster, follower, 0x53).await;
+    let mut client = LockClient::new(patient(frozen).await);
+    frozen.pause();
+    taken_over.abort();
+    created.abort();
+
+    // A third call reaches the member only after its repetition has begun.
+    let late = async move { client.lock(LockRequest { name: "l".into(), lease: 0x54 }).await };
+    assert!(stays_pending(QUIET, &mut Box::pin(late)).await);
+    let third = wait_in_line(&cluster, 0, 0x53).await;
+    let mut fourth = wait_in_line(&cluster, 0, 0x54).await;
+    eventually("the repetition has the key", async || version(&cluster, "l/53").await > 1).await;
+    unlock(&cluster, "l/51").await;
+    won(original).await;
+
+    frozen.resume();
+    read(frozen, "l/52").await.expect("the member catches up");
+    assert!(stays_pending(QUIET, &mut fourth).await && !third.is_finished());
+    assert!(has(&cluster, "l/52").await, "a cancelled repetition releases no lock");
+    unlock(&cluster, "l/52").await;
+    assert_eq!(won(third).await.key, "l/53");
+    unlock(&cluster, "l/53").await;
+    assert_eq!(won(fourth).await.key, "l/54");
 }
 
 async fn campaign(
@@ -170,6 +241,8 @@ async fn leaders_follow_one_another() {
     let first = campaign(one, 0x31, "a").await.expect("elected").leader.expect("a leader");
     assert_eq!((first.key.as_ref(), first.rev, first.lease), (b"e/31".as_slice(), 2, 0x31));
     assert_eq!(observed(&mut stream).await, "a");
+    let again = campaign(two, 0x31, "again").await.expect("it leads").leader.expect("a leader");
+    assert_eq!((again, observed(&mut stream).await.as_str()), (first.clone(), "again"));
     proclaim(two, first.clone(), "b").await.expect("it leads");
     assert_eq!(observed(&mut stream).await, "b");
     assert_eq!(leader(three).await.expect("somebody leads").kv.expect("a record").value, "b");

@@ -42,6 +42,11 @@ impl ServiceApiError {
         self.code == SESSION_GONE
     }
 
+    /// Returns whether the write that failed may have happened.
+    pub fn is_outcome_unknown(&self) -> bool {
+        self.code == OUTCOME_UNKNOWN
+    }
+
     /// Returns whether the response has this status.
     pub fn is(&self, status: StatusCode) -> bool {
         self.status == status
@@ -58,6 +63,7 @@ impl ServiceApiError {
 }
 
 const SESSION_GONE: &str = "session_gone";
+const OUTCOME_UNKNOWN: &str = "unknown";
 
 impl From<Refusal> for ServiceApiError {
     fn from(refusal: Refusal) -> Self {
@@ -71,7 +77,7 @@ impl From<Refusal> for ServiceApiError {
             Refusal::Busy { .. } | Refusal::OverShare { .. } | Refusal::OverRate { .. } => {
                 (StatusCode::TOO_MANY_REQUESTS, "busy")
             }
-            Refusal::Unknown { .. } => (StatusCode::GATEWAY_TIMEOUT, "unknown"),
+            Refusal::Unknown { .. } => (StatusCode::GATEWAY_TIMEOUT, OUTCOME_UNKNOWN),
             Refusal::TimedOut { .. } => (StatusCode::GATEWAY_TIMEOUT, "timed_out"),
             Refusal::OverQuota { .. }
             | Refusal::MajorityFull

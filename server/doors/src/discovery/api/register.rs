@@ -180,6 +180,9 @@ async fn register_in_new_session(
                 Some(_) | None => Err(name_taken(record)),
             }
         }
+        // The record may be stored, and the client's repetition at another member may have taken the session over.
+        // Otherwise the session expires.
+        Err(refused) if own && refused.is_outcome_unknown() => Err(refused),
         Err(refused) => {
             close(api, caller, session).await;
             Err(refused)

@@ -44,9 +44,7 @@ pub struct QueuedCandidate {
     pub created: Revision,
     /// True if the key did not exist before.
     pub is_new: bool,
-    /// Value of the key.
-    pub value: Bytes,
-    /// Revision of the state after the request that created or found the key.
+    /// Revision of the key's last write, as far as this call knows.
     pub revision: Revision,
 }
 
@@ -62,7 +60,7 @@ pub async fn enter(
     value: Bytes,
 ) -> Result<QueuedCandidate, Status> {
     let key = key(name, lease);
-    let put = KvPut { key: key.clone(), value: value.clone(), owner: session(lease), ..KvPut::default() };
+    let put = KvPut { key: key.clone(), value, owner: session(lease), ..KvPut::default() };
     let read = KvOp::Range(RangeQuery::of(KeyRange::Key(key.clone())));
     let wanted = KvTxn {
         compare: vec![is_created(key.clone(), Revision(0))],
@@ -73,11 +71,73 @@ pub async fn enter(
     match reply.results.into_iter().next() {
         Some(KvOpReply::Range(mut range)) if !range.records.is_empty() => {
             let found = range.records.swap_remove(0);
-            let (created, value) = (found.create_revision, found.value);
-            Ok(QueuedCandidate { key, created, is_new: false, value, revision })
+            Ok(QueuedCandidate {
+                key,
+                created: found.create_revision,
+                is_new: false,
+                revision: found.mod_revision,
+            })
         }
-        _ => Ok(QueuedCandidate { key, created: revision, is_new: true, value, revision }),
+        _ => Ok(QueuedCandidate { key, created: revision, is_new: true, revision }),
     }
+}
+
+/// Writes the key of a candidate that [`enter`] has found, so that no earlier call can [`withdraw`] it any more. Without
+/// a `value`, the key keeps its own. Returns `None` if the key was written or deleted in the meantime.
+///
+/// # Errors
+/// The member refuses the request.
+pub async fn take_over(
+    door: &EtcdDoor,
+    client: &EtcdCaller,
+    found: QueuedCandidate,
+    lease: i64,
+    value: Option<Bytes>,
+) -> Result<Option<QueuedCandidate>, Status> {
+    let put = KvPut {
+        key: found.key.clone(),
+        keep_value: value.is_none(),
+        value: value.unwrap_or_default(),
+        owner: session(lease),
+        ..KvPut::default()
+    };
+    let wanted =
+        KvTxn { compare: vec![is_unchanged(&found)], then: vec![KvOp::Put(put)], ..KvTxn::default() };
+    let (reply, revision) = txn(door, client, wanted).await?;
+    Ok(reply.succeeded.then_some(QueuedCandidate { revision, ..found }))
+}
+
+/// Positions in the queue from which a candidate may be withdrawn.
+#[derive(Clone, Copy, Debug)]
+pub enum Withdrawal {
+    /// Any position, so the withdrawal may release the lock.
+    AlsoIfFirst,
+    /// Only behind another candidate, where no call can have returned the lock.
+    OnlyIfWaiting,
+}
+
+/// Removes a candidate, unless its key was written again.
+///
+/// # Errors
+/// The member refuses the request.
+pub async fn withdraw(
+    door: &EtcdDoor,
+    client: &EtcdCaller,
+    name: &[u8],
+    place: &QueuedCandidate,
+    withdrawal: Withdrawal,
+) -> Result<(), Status> {
+    let delete = delete(place.key.clone());
+    let removal = match withdrawal {
+        Withdrawal::AlsoIfFirst => delete,
+        Withdrawal::OnlyIfWaiting => {
+            let before = CompareTarget::CreateRevision(Revision(place.created.get() - 1));
+            let is_first = Compare { range: candidates(name), target: before, op: CompareOp::Greater };
+            KvOp::Txn(KvTxn { compare: vec![is_first], then: Vec::new(), otherwise: vec![delete] })
+        }
+    };
+    let wanted = KvTxn { compare: vec![is_unchanged(place)], then: vec![removal], ..KvTxn::default() };
+    txn(door, client, wanted).await.map(drop)
 }
 
 /// Changes the value of a candidate, if its key is still the one created at `created`. Returns the revision of the
@@ -133,6 +193,11 @@ fn delete(key: Bytes) -> KvOp {
 
 fn is_created(key: Bytes, at: Revision) -> Compare {
     Compare { range: KeyRange::Key(key), target: CompareTarget::CreateRevision(at), op: CompareOp::Equal }
+}
+
+fn is_unchanged(place: &QueuedCandidate) -> Compare {
+    let target = CompareTarget::ModRevision(place.revision);
+    Compare { range: KeyRange::Key(place.key.clone()), target, op: CompareOp::Equal }
 }
 
 async fn txn(door: &EtcdDoor, client: &EtcdCaller, txn: KvTxn) -> Result<(TxnReply, Revision), Status> {
@@ -302,8 +367,8 @@ mod tests {
     #[test]
     fn a_candidate_that_is_alone_need_not_wait() {
         let [a, b] = [1, 2].map(|lease| key(b"n", lease));
-        let (created, value) = (Revision(9), Bytes::new());
-        let place = QueuedCandidate { key: b.clone(), created, is_new: true, value, revision: created };
+        let created = Revision(9);
+        let place = QueuedCandidate { key: b.clone(), created, is_new: true, revision: created };
         assert_eq!(look_ahead(&[record(&b, 9)], &place), Ahead::Nobody);
         assert_eq!(look_ahead(&[record(&a, 12), record(&b, 9)], &place), Ahead::Perhaps);
         assert_eq!(look_ahead(&[record(&a, 7)], &place), Ahead::Lost);

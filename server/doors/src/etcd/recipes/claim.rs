@@ -2,17 +2,25 @@
 //!
 //! A claim runs in a task of its own. If its client disconnects in the middle, the claim goes on to a point from which
 //! it can be undone, and is undone.
+//!
+//! The client may repeat its call at another member with the same lease, and so with the same key. The steps of the
+//! cancelled call can come at any time, even after the repetition has got the lock. Three rules protect the repetition:
+//!
+//! * Every call writes the key before it waits, and removes it only if that write is still the last one.
+//! * A call that finds the key writes it in a second step, and only if its client still waits. So a cancelled call that
+//!   arrives after its repetition changes nothing.
+//! * A call that has found the key never releases the lock, because an earlier call may have returned it.
 
 use super::super::door::{EtcdCaller, EtcdDoor};
 use super::super::{errors, lease};
-use super::candidates::{self, Ahead, QueuedCandidate};
+use super::candidates::{self, Ahead, QueuedCandidate, Withdrawal};
 use super::election_queue::ElectionQueues;
 use super::recipe;
 use bytes::Bytes;
 use oarlock_base::ledger::MemoryUse;
 use oarlock_base::net::remote;
 use oarlock_node::request::Refusal;
-use oarlock_types::Revision;
+use oarlock_types::{Gate, Revision};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -52,14 +60,17 @@ struct RunningClaim {
     lines: Arc<ElectionQueues>,
     client: EtcdCaller,
     claim: CandidateKey,
+    /// True if a member of release 0.5 may serve a repetition, which takes the key over without writing it. The level
+    /// at the start of the call counts, because such a repetition may hold the lock when the level rises.
+    may_have_old_members: bool,
 }
 
 /// Creates a candidate and waits for its turn.
 ///
 /// # Errors
-/// The lease does not exist, or the member refuses a request. The candidate is removed then, with one exception: if the
-/// outcome of its creation is unknown and the lease is the client's own, its key may stay until that lease ends. A
-/// repetition under the same lease takes the key over.
+/// The lease does not exist, or the member refuses a request. The candidate is removed then. If the lease is the
+/// client's own, the key may stay until that lease ends: if the outcome of its write is unknown, or if another call may
+/// have returned the lock. A repetition under the same lease takes the key over.
 pub async fn claim(
     door: Arc<EtcdDoor>,
     lines: Arc<ElectionQueues>,
@@ -76,7 +87,8 @@ pub async fn claim(
     let _request = account.charge(MemoryUse::Standing, bytes);
 
     let (tell, told) = oneshot::channel();
-    tokio::spawn(RunningClaim { door, lines, client, claim }.run(tell));
+    let may_have_old_members = !door.handle().status_now().upgrade.level.allows(Gate::CurrentMembers);
+    tokio::spawn(RunningClaim { door, lines, client, claim, may_have_old_members }.run(tell));
     let won = told.await.unwrap_or_else(|_| Err(errors::STOPPED.into()));
     won.map_err(|status| recipe(&status))
 }
@@ -87,9 +99,7 @@ impl RunningClaim {
             Ok(lease) => lease,
             Err(status) => return drop(tell.send(Err(status))),
         };
-        let value = self.claim.value.clone().unwrap_or_default();
-        let entered = candidates::enter(&self.door, &self.client, &self.claim.name, lease, value).await;
-        let place = match entered {
+        let place = match self.enter(lease, &tell).await {
             Ok(place) => place,
             Err(status) => {
                 self.undo(lease, None).await;
@@ -97,7 +107,7 @@ impl RunningClaim {
             }
         };
         let turn = tokio::select! {
-            turn = self.turn(&place, lease) => turn,
+            turn = self.turn(&place) => turn,
             () = tell.closed() => Err(errors::CANCELED.into()),
         };
         match turn {
@@ -121,13 +131,35 @@ impl RunningClaim {
         }
     }
 
-    async fn turn(&self, place: &QueuedCandidate, lease: i64) -> Result<Revision, Status> {
+    /// Creates the candidate's key, or takes over the one that an earlier call has created.
+    async fn enter(
+        &self,
+        lease: i64,
+        tell: &oneshot::Sender<Result<Won, Status>>,
+    ) -> Result<QueuedCandidate, Status> {
+        let Self { door, client, claim, .. } = self;
+        loop {
+            let value = claim.value.clone();
+            let place =
+                candidates::enter(door, client, &claim.name, lease, value.clone().unwrap_or_default())
+                    .await?;
+            if place.is_new {
+                return Ok(place);
+            }
+            if tell.is_closed() {
+                // The key may be that of this call's repetition.
+                return Err(errors::CANCELED.into());
+            }
+            if let Some(place) = candidates::take_over(door, client, place, lease, value).await? {
+                return Ok(place);
+            }
+            // Another call has removed the key, or has taken it over first.
+        }
+    }
+
+    async fn turn(&self, place: &QueuedCandidate) -> Result<Revision, Status> {
         let (door, client, name) = (&self.door, &self.client, &self.claim.name);
         let lost = || Status::unknown(self.claim.lost);
-        if let Some(value) = self.claim.value.clone().filter(|value| *value != place.value) {
-            let at = (place.key.clone(), place.created);
-            candidates::change(door, client, at, lease, value).await?.ok_or_else(lost)?;
-        }
         match candidates::ahead(door, client, name, place).await? {
             Ahead::Nobody => return Ok(place.revision),
             Ahead::Lost => return Err(lost()),
@@ -139,19 +171,22 @@ impl RunningClaim {
         Ok(if waited { seen } else { place.revision })
     }
 
-    /// Removes what this claim created, but no candidate that existed before, and not the client's own lease.
+    /// Removes the lease that this claim has granted, or the candidate that it has written.
     async fn undo(&self, lease: i64, place: Option<QueuedCandidate>) {
         for _ in 0..UNDO_TRIES {
             let undone = if self.claim.lease == 0 {
                 lease::revoke(&self.door, &self.client, lease).await.map(drop)
-            } else if self.door.handle().is_outdated() {
-                // The client was sent to another member, where its repetition takes the key over. A removal after
-                // this member serves again would take the lock from it.
+            } else if self.may_have_old_members && self.door.handle().is_outdated() {
+                // The client was sent to another member, where its repetition may take the key over unnoticed.
                 Ok(())
-            } else if let Some(place) = place.as_ref().filter(|place| place.is_new) {
-                candidates::leave(&self.door, &self.client, (place.key.clone(), place.created))
-                    .await
-                    .map(drop)
+            } else if let Some(place) = &place {
+                let withdrawal = if place.is_new && !self.may_have_old_members {
+                    // Any other call that relies on the key has written it.
+                    Withdrawal::AlsoIfFirst
+                } else {
+                    Withdrawal::OnlyIfWaiting
+                };
+                candidates::withdraw(&self.door, &self.client, &self.claim.name, place, withdrawal).await
             } else {
                 Ok(())
             };
