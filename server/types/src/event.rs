@@ -1,6 +1,5 @@
 //! Events: the changes that watches deliver. They are derived from applied entries.
 
-use crate::auth::Principal;
 use crate::command::KeyValue;
 use crate::ids::{Index, Revision, SessionId};
 use crate::lock::LockEvent;
@@ -58,35 +57,21 @@ impl EventUsers {
     }
 }
 
-/// Name of a user. All events of a request share the caller's data, so that recording the name costs no memory.
-#[derive(Clone, Debug)]
-pub struct UserName(Arc<Principal>);
+/// Name of a user, which all events of a request share. It is a copy: events outlive their call, and a clone of the
+/// [`Caller`](crate::Caller) would keep its token from expiring.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UserName(Arc<String>);
 
 impl UserName {
     /// The name.
     pub fn as_str(&self) -> &str {
-        &self.0.name
-    }
-}
-
-/// Compares names only. The time of the login does not matter.
-impl PartialEq for UserName {
-    fn eq(&self, other: &Self) -> bool {
-        self.as_str() == other.as_str()
-    }
-}
-
-impl Eq for UserName {}
-
-impl From<Arc<Principal>> for UserName {
-    fn from(principal: Arc<Principal>) -> Self {
-        Self(principal)
+        &self.0
     }
 }
 
 impl From<String> for UserName {
     fn from(name: String) -> Self {
-        Self(Arc::new(Principal { name, proven_at: 0 }))
+        Self(Arc::new(name))
     }
 }
 

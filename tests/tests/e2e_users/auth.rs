@@ -10,7 +10,7 @@ use oarlock_proto::etcd::etcdserverpb::request_op::Request as Op;
 use oarlock_proto::etcd::etcdserverpb::watch_client::WatchClient;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use oarlock_proto::v1;
-use oarlock_test_cluster::{Cluster, call};
+use oarlock_test_cluster::{Cluster, Oarlock, call};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
@@ -318,6 +318,44 @@ async fn web_tokens_are_signed_with_the_operators_key() {
     let (signed, _) = root.rsplit_once('.').expect("three parts");
     let unsigned = Door::to(&cluster, 0, Some(&format!("{signed}."))).await;
     refused(unsigned.put("/secret").await, Code::Unauthenticated, BAD_TOKEN);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_ends_web_tokens_of_the_old_cluster_and_of_an_earlier_restore() {
+    let keys = tempfile::tempdir().expect("made");
+    let key = keys.path().join("secret");
+    std::fs::write(&key, "what the operator chose, long enough").expect("written");
+    let flag = format!("--auth-token=jwt,sign-method=HS256,priv-key={},ttl=1h", key.display());
+    let (mut cluster, _, saved) = guarded(&[&flag, "--bcrypt-cost=4"], 1).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let file = cluster.directory().join("saved").to_string_lossy().into_owned();
+    oarlock.text(&["--user=root:secret", "snapshot", "save", &file]);
+
+    let mut ended = vec![saved];
+    for name in ["first", "second"] {
+        // The new role takes the auth revision beyond that of the backup.
+        let anybody = Door::to(&cluster, 0, None).await;
+        let root = anybody.log_in("root", "secret").await.expect("the right password");
+        Door::to(&cluster, 0, Some(&root)).await.add_role(name).await;
+        ended.push(anybody.log_in("alice", "wonder").await.expect("the right password"));
+
+        let restored = cluster.directory().join(name);
+        let place = restored.to_string_lossy().into_owned();
+        let members = &cluster.members[0].options.initial_cluster;
+        let into = ["--data-dir", &place, "--name", "n1", "--initial-cluster", members];
+        oarlock.text(&[&["snapshot", "restore", &file][..], &into].concat());
+        cluster.members[0].kill();
+        cluster.members[0].options.data_dir = restored;
+        cluster.members[0].start();
+        cluster.wait_ready().await;
+
+        for token in &ended {
+            let alice = Door::to(&cluster, 0, Some(token)).await;
+            refused(alice.put("/own/a").await, Code::Unauthenticated, BAD_TOKEN);
+        }
+    }
+    let token = Door::to(&cluster, 0, None).await.log_in("alice", "wonder").await.expect("she is known");
+    Door::to(&cluster, 0, Some(&token)).await.put("/own/a").await.expect("a new token");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

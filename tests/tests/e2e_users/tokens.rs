@@ -84,6 +84,28 @@ async fn a_token_in_use_is_valid_at_all_members_and_after_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn a_token_that_has_written_expires_unless_a_stream_is_open() {
+    let cluster = Cluster::start(1, &["--bcrypt-cost=4", "--auth-token-ttl=2"]).await;
+    Operator::of(&cluster.members[0]).await.enable().await;
+    let channel = cluster.members[0].channel().await.expect("it listens");
+    let write = async || {
+        let token = log_in(&channel, "wonder").await.expect("the right password");
+        let put = with_token(&token, v1::PutRequest { key: "/app/a".into(), ..Default::default() });
+        v1::kv_client::KvClient::new(channel.clone()).put(put).await.expect("a new token");
+        token
+    };
+    let streaming = write().await;
+    let _stream = native_stream(&channel, &streaming).await.expect("a new token");
+    let idle = write().await;
+
+    // Each check is a use, so the test cannot poll.
+    sleep(Duration::from_secs(4)).await;
+    assert!(!accepts(&cluster.members[0], &idle).await);
+    assert!(accepts(&cluster.members[0], &streaming).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_token_renews_nothing_and_the_client_has_replaced_it() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4", "--auth-token-lifetime=2"]).await;
     Operator::of(&cluster.members[0]).await.enable().await;

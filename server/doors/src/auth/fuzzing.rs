@@ -31,8 +31,12 @@ static RS256_CHECKER: LazyLock<Jwt> = LazyLock::new(|| jwt("RS256", include_byte
 /// that it reaches the parsers behind the signatures.
 pub fn check(input: &[u8]) {
     let tokens = SimpleTokens::new(TTL, TTL);
-    let settings =
-        AuthSettings { enabled: true, revision: 9, secret: AuthSecret(Bytes::from_static(SECRET)) };
+    let settings = AuthSettings {
+        enabled: true,
+        revision: 9,
+        secret: AuthSecret(Bytes::from_static(SECRET)),
+        ..AuthSettings::default()
+    };
     let simple = |token: &str| tokens.check(token, &settings, CLUSTER_ID, NOW_MS);
     let hs256 = |token: &str| HS256_CHECKER.check(token, NOW_MS);
     accepts_only(SIMPLE, input, simple);

@@ -237,7 +237,7 @@ impl Authenticator {
         }
     }
 
-    /// Returns the cluster's id before its first failover. Tokens are signed with it, so that a failover ends none.
+    /// Returns the cluster's id before its first failover. Tokens are signed with it, so that they outlast a failover.
     pub fn origin(&self) -> u64 {
         let status = self.handle.site_status();
         match &status.order {

@@ -220,7 +220,8 @@ mod tests {
     const LIFE_MS: u64 = 24 * 60 * 60 * 1000;
 
     fn settings(secret: &'static str) -> AuthSettings {
-        AuthSettings { enabled: true, revision: 9, secret: AuthSecret(Bytes::from_static(secret.as_bytes())) }
+        let secret = AuthSecret(Bytes::from_static(secret.as_bytes()));
+        AuthSettings { enabled: true, revision: 9, secret, ..AuthSettings::default() }
     }
 
     fn tokens() -> SimpleTokens {

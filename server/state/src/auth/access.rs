@@ -125,7 +125,7 @@ impl<'v> Access<'v> {
             _ if !settings.enabled => None,
             Caller::Server => None,
             Caller::Anonymous => return Err(AuthRejection::NoToken.into()),
-            Caller::User(principal) => RestrictedUser::of(view, principal)?,
+            Caller::User(principal) => RestrictedUser::of(view, settings, principal)?,
         };
         Ok(Self { view, indexes, level, restricted: limited })
     }
@@ -146,7 +146,7 @@ impl<'v> Access<'v> {
             Caller::Anonymous => return Err(AuthRejection::NoToken),
             Caller::User(user) => user,
         };
-        Ok(if RestrictedUser::of(view, user)?.is_some() {
+        Ok(if RestrictedUser::of(view, settings, user)?.is_some() {
             AccessibleSessions::User(user.clone())
         } else {
             AccessibleSessions::All
@@ -433,7 +433,14 @@ impl<'v> Access<'v> {
 
 impl<'v> RestrictedUser<'v> {
     /// Returns `None` for a user with the role `root`.
-    fn of(view: &dyn View, principal: &'v Principal) -> Result<Option<Self>, AuthRejection> {
+    fn of(
+        view: &dyn View,
+        settings: &AuthSettings,
+        principal: &'v Principal,
+    ) -> Result<Option<Self>, AuthRejection> {
+        if settings.is_void(principal.proven_at) {
+            return Err(AuthRejection::Stale);
+        }
         let user = UserRecord::load(view, &principal.name);
         let user =
             user.filter(|user| user.proofs_since <= principal.proven_at).ok_or(AuthRejection::Stale)?;

@@ -3,7 +3,7 @@
 //! A user logs in with a password, which only the API server checks, and has *roles*. A role has *permissions*: each
 //! grants reading, writing or both on a key or a range, optionally for one kind of resources only. The role `root`
 //! permits everything. The *auth revision* counts changes of users, roles and permissions, and is independent of the
-//! revision of the keys.
+//! revision of the keys, except that it jumps after a loss of history: see `lost_logins`.
 //!
 //! Every request carries its [`Caller`] into the log, and [`access`] checks it at the position where the request takes
 //! effect. So a revoked permission is void for all later entries of the log, no matter which member received the
@@ -17,6 +17,7 @@ mod coverage;
 mod duty;
 mod explain;
 mod index_cache;
+mod lost_logins;
 mod manage;
 mod portable;
 mod read;
@@ -26,6 +27,7 @@ mod tests;
 
 pub use access::{AccessibleSessions, RequiredAccess};
 pub(crate) use index_cache::PermissionIndexCache;
+pub(crate) use lost_logins::{EndedLogins, skip_lost_revisions};
 pub(crate) use manage::{execute, forget_key};
 pub use portable::PortableUsers;
 pub(crate) use read::read;

@@ -16,7 +16,7 @@ use oarlock_types::level::{Gate, ReleaseLevel};
 pub(crate) fn read(view: &dyn View, level: ReleaseLevel, query: &AuthQuery) -> Result<AuthReply, Rejection> {
     match query {
         AuthQuery::Status => {
-            let AuthSettings { enabled, revision, secret: _ } = AuthSettings::load(view);
+            let AuthSettings { enabled, revision, .. } = AuthSettings::load(view);
             Ok(AuthReply::Status { enabled, revision })
         }
         AuthQuery::User { name } => Ok(AuthReply::Names(user(view, name)?.roles)),

@@ -17,6 +17,9 @@ const FORMAT: u8 = 1;
 /// Format of a role that has a permission for a single kind of resources. It is not used before
 /// [`Gate::PermissionKinds`](oarlock_types::level::Gate::PermissionKinds) is open.
 const FORMAT_WITH_KINDS: u8 = 2;
+/// Format of settings that have void auth revisions. It is not used before
+/// [`Gate::LostLogins`](oarlock_types::level::Gate::LostLogins) is open.
+const FORMAT_WITH_VOID_REVISIONS: u8 = 2;
 
 /// Settings of authentication. The machine keeps them in memory, so that requests cost nothing extra while
 /// authentication is off.
@@ -28,11 +31,13 @@ pub struct AuthSettings {
     pub revision: u64,
     /// Key that signs login tokens; empty until authentication is first enabled.
     pub secret: AuthSecret,
+    /// Ranges of auth revisions whose logins a recovery or failover has ended: the start, and the excluded end.
+    pub void_revisions: Vec<(u64, u64)>,
 }
 
 impl Default for AuthSettings {
     fn default() -> Self {
-        Self { enabled: false, revision: 1, secret: AuthSecret::default() }
+        Self { enabled: false, revision: 1, secret: AuthSecret::default(), void_revisions: Vec::new() }
     }
 }
 
@@ -46,25 +51,38 @@ impl AuthSettings {
         overlay.put(Bytes::from_static(keys::AUTH_SETTINGS), self.encode());
     }
 
+    /// Returns whether a recovery or failover has ended the logins at this auth revision.
+    pub(super) fn is_void(&self, revision: u64) -> bool {
+        self.void_revisions.iter().any(|(start, end)| (*start..*end).contains(&revision))
+    }
+
     /// Returns the digest of a state with these settings and counters, as if the key were removed.
     pub(crate) fn digest_without_key(&self, mut counters: Counters) -> u128 {
         if !self.secret.0.is_empty() {
             counters.sum.remove(keys::AUTH_SETTINGS, &self.encode());
-            counters.sum.add(keys::AUTH_SETTINGS, &Self { secret: AuthSecret::default(), ..*self }.encode());
+            let without_key = Self { secret: AuthSecret::default(), ..self.clone() };
+            counters.sum.add(keys::AUTH_SETTINGS, &without_key.encode());
         }
         counters.digest()
     }
 
     fn encode(&self) -> Bytes {
-        self.to_record(FORMAT, 48)
+        if self.void_revisions.is_empty() {
+            return (self.enabled, (self.revision, self.secret.clone())).to_record(FORMAT, 48);
+        }
+        self.to_record(FORMAT_WITH_VOID_REVISIONS, 80)
     }
 
     fn decode(record: &Bytes) -> Self {
-        Self::of_record("auth settings", FORMAT, record)
+        if record.first() == Some(&FORMAT_WITH_VOID_REVISIONS) {
+            return Self::of_record("auth settings", FORMAT_WITH_VOID_REVISIONS, record);
+        }
+        let (enabled, (revision, secret)) = Codec::of_record("auth settings", FORMAT, record);
+        Self { enabled, revision, secret, void_revisions: Vec::new() }
     }
 }
 
-impl_codec! { struct AuthSettings { enabled, revision, secret } }
+impl_codec! { struct AuthSettings { enabled, revision, secret, void_revisions } }
 
 impl_codec! { struct AuthSecret(bytes) }
 
@@ -215,9 +233,12 @@ mod tests {
 
     #[test]
     fn the_records_are_pinned() {
-        let settings =
-            AuthSettings { enabled: true, revision: 300, secret: AuthSecret(Bytes::from_static(b"s")) };
+        let secret = AuthSecret(Bytes::from_static(b"s"));
+        let settings = AuthSettings { enabled: true, revision: 300, secret, void_revisions: Vec::new() };
         assert_eq!(settings.encode(), b"\x01\x01\xac\x02\x01s".as_slice());
+        assert_eq!(AuthSettings::decode(&settings.encode()), settings);
+        let settings = AuthSettings { void_revisions: vec![(4, 9)], ..settings };
+        assert_eq!(settings.encode(), b"\x02\x01\xac\x02\x01s\x01\x04\x09".as_slice());
         assert_eq!(AuthSettings::decode(&settings.encode()), settings);
         let user = UserRecord {
             password: Password::Hash(AuthSecret(Bytes::from_static(b"h"))),

@@ -1,20 +1,48 @@
-//! Tests of authorization for znodes.
+//! Tests of authorization for znodes, and of the users in events.
 
-use crate::machine::Machine;
+use crate::machine::{AppliedEntry, Machine};
 use crate::view::MemoryView;
 use bytes::Bytes;
-use oarlock_types::auth::{AuthOp, AuthSecret, Caller, Password, Permission, ResourceKind, Right};
-use oarlock_types::command::KeyRange;
+use oarlock_types::auth::{AuthOp, AuthSecret, Caller, Password, Permission, Principal, ResourceKind, Right};
+use oarlock_types::command::{KeyRange, KvOp, KvPut, KvTxn};
+use oarlock_types::level::ReleaseLevel;
 use oarlock_types::tree::{CreateZnode, TreeOp, TreeQuery, ZnodeKind};
 use oarlock_types::{Command, EntryBody, EntryStamp, LogEntry, Proposal, ProposalId, Query, Rejection, Term};
+use std::sync::Arc;
 
-fn propose(machine: &mut Machine, view: &mut MemoryView, caller: Caller, command: Command) -> bool {
+fn apply(machine: &mut Machine, view: &mut MemoryView, caller: Caller, command: Command) -> AppliedEntry {
     let id = ProposalId::default();
     let proposal = Proposal { id, request: None, idempotency: None, guards: Vec::new(), caller, command };
     let body = EntryBody::Proposals { stamp: EntryStamp::single(1), proposals: vec![proposal] };
     let applied = machine.apply(&*view, &LogEntry { index: machine.applied().next(), term: Term(1), body });
     view.take(&applied);
+    applied
+}
+
+fn propose(machine: &mut Machine, view: &mut MemoryView, caller: Caller, command: Command) -> bool {
+    let applied = apply(machine, view, caller, command);
     !matches!(applied.outcomes[0].1, Err(Rejection::Auth(_) | Rejection::Denied(_)))
+}
+
+#[test]
+fn events_name_their_user_and_do_not_keep_its_token_in_use() {
+    let mut view = MemoryView::default();
+    let mut machine = Machine::load(&view).expect("an empty view is a fresh machine");
+    for command in [
+        Command::RaiseReleaseLevel { level: ReleaseLevel::KNOWN },
+        Command::Auth(AuthOp::AddUser { name: "root".into(), password: Password::None }),
+        Command::Auth(AuthOp::GrantRole { user: "root".into(), role: "root".into() }),
+        Command::Auth(AuthOp::Enable { secret: AuthSecret(Bytes::from_static(b"secret")) }),
+    ] {
+        assert!(propose(&mut machine, &mut view, Caller::Server, command));
+    }
+
+    let login = Arc::new(Principal { name: "root".into(), proven_at: machine.auth().revision });
+    let put = KvOp::Put(KvPut { key: Bytes::from_static(b"k"), ..KvPut::default() });
+    let txn = KvTxn { then: vec![put], ..KvTxn::default() };
+    let applied = apply(&mut machine, &mut view, Caller::User(login.clone()), Command::Txn(txn));
+    assert_eq!(applied.events[0].users.user, Some("root".to_owned().into()));
+    assert_eq!(Arc::strong_count(&login), 1);
 }
 
 #[test]

@@ -124,10 +124,7 @@ pub(super) fn execute(execution: &mut EntryExecution<'_>, proposal: &Proposal) -
 
 /// The user named by the events of a proposal.
 fn user(caller: &Caller) -> Option<UserName> {
-    match caller {
-        Caller::User(principal) => Some(principal.clone().into()),
-        Caller::Anonymous | Caller::Server => None,
-    }
+    caller.name().map(|name| name.to_owned().into())
 }
 
 fn execute_guarded(
@@ -225,6 +222,13 @@ fn raise_release_level(execution: &mut EntryExecution<'_>, level: ReleaseLevel) 
     if opens_token_key_gate && execution.overlay.revision().get() > REVISION_JUMP {
         auth::forget_key(&mut execution.overlay);
         execution.auth = auth::AuthSettings::load(&execution.overlay);
+    }
+
+    // A recovery or failover at a lower level has taken the auth revision back. That may be long ago, so the clients
+    // keep their logins. But from now on, a new password or key ends those of the lost history, too.
+    let revision = execution.overlay.revision();
+    if level.allows(Gate::LostLogins) && !before.allows(Gate::LostLogins) && revision.get() > REVISION_JUMP {
+        execution.auth = auth::skip_lost_revisions(&mut execution.overlay, revision, auth::EndedLogins::None);
     }
 }
 

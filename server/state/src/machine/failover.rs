@@ -6,11 +6,13 @@
 //! * everything before is compacted, so that watches learn that they must read everything anew;
 //! * every lock, leadership and shard is granted to its holder again. It may have passed on in the lost entries, and a
 //!   database that has seen that token would refuse the old one for ever;
-//! * a pause keeps them from passing on while a holder in the lost entries may still trust its session.
+//! * a pause keeps them from passing on while a holder in the lost entries may still trust its session;
+//! * logins at auth revisions that only the lost entries had end. All other logins stay valid.
 //!
 //! Sessions stay, unlike in `refound`: their clients come to this site. Only ZooKeeper's sessions end, because
 //! nothing else tells their clients that writes were lost.
 
+use crate::auth::{self, EndedLogins};
 use crate::cluster::{conditions, invitations, membership, sites};
 use crate::entry::overlay::EntryOverlay;
 use crate::machine::EntryExecution;
@@ -64,6 +66,9 @@ pub(super) fn execute(
     record.pause_ms = if planted("failover_without_pause") { 0 } else { new.pause_ms };
     replace_members(overlay, record, new);
     begin_revisions(overlay, ended.next_revision());
+    if overlay.counters.level.allows(Gate::LostLogins) {
+        execution.auth = auth::skip_lost_revisions(overlay, ended.next_revision(), EndedLogins::Lost);
+    }
     execution.members = Some(membership::all(overlay));
     let conditions = conditions::all(overlay);
     execution.freeze = conditions.freeze(overlay.counters.level);

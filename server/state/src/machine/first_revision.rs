@@ -16,6 +16,7 @@
 
 use super::EntryExecution;
 use super::refound::RecoveryPlan;
+use crate::auth::{self, EndedLogins};
 use crate::entry::counters::Counters;
 use crate::planted;
 use oarlock_types::event::Cause;
@@ -93,13 +94,19 @@ pub(super) fn start_at(counters: &Counters, sites: &SiteRecord, wall_ms: u64) ->
     RecoveryStart { revision: anchor.revision_after(distance), anchor, is_dated: distance > 0 }
 }
 
-/// Raises the revision of a recovered cluster by the date of its first entry.
+/// Raises the revision of a recovered cluster by the date of its first entry, and ends all logins. Members answer no read
+/// before that entry.
 pub(super) fn end_recovery(execution: &mut EntryExecution<'_>) {
     let overlay = &mut execution.overlay;
     let start = start_at(&overlay.counters, &execution.sites, overlay.wall_ms());
     overlay.counters.recovered_ms =
         overlay.counters.recovered_ms.max(FIRST_RECOVERY_MS).max(overlay.wall_ms());
     overlay.counters.is_recovering = false;
+
+    // Only the date leads above the auth revisions of an earlier recovery of the same data.
+    if overlay.counters.level.allows(Gate::LostLogins) {
+        execution.auth = auth::skip_lost_revisions(overlay, start.revision, EndedLogins::All);
+    }
     if start.revision <= overlay.revision() || planted("found_without_date") {
         return;
     }

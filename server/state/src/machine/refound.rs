@@ -11,7 +11,7 @@
 //!   leases stay, with their keys and the time that they had left;
 //! * invitations are removed, because the invited members would have joined the old cluster;
 //! * the key that signs login tokens is removed, so that the old cluster's tokens are invalid. The first login makes a
-//!   new key.
+//!   new key. JSON web tokens have another key, and end with the [first entry](super::first_revision::end_recovery).
 //!
 //! Equal states and equal arguments give equal mutations, so each founding member computes its own.
 //!

@@ -5,6 +5,8 @@ use std::sync::Arc;
 /// Caller of a request. Every proposal and every read carries its caller.
 ///
 /// The default has the fewest rights, so that an API which forgets to set the caller is refused.
+///
+/// A simple token is in use while a clone of its caller exists. Whatever outlives a call or stream must copy the name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Caller {
     /// A client without a token.

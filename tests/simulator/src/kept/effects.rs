@@ -49,10 +49,11 @@ pub fn number(applied: &AppliedEntry) -> u64 {
     if let Some(members) = members {
         form.members(members);
     }
-    if let Some(AuthSettings { enabled, revision, secret }) = auth {
+    if let Some(AuthSettings { enabled, revision, secret, void_revisions }) = auth {
         form.word("auth");
         form.numbers([u64::from(*enabled), *revision]);
         form.bytes(&secret.0);
+        void_revisions.iter().for_each(|(start, end)| form.numbers([*start, *end]));
     }
     if let Some(ClusterConditions { alarms, downgrade_to, etcd_move }) = conditions {
         form.word("conditions");
