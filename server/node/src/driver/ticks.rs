@@ -18,6 +18,7 @@ impl RaftDriver {
         self.age_marks(now);
         self.watch_leader(now);
         self.reset_message_count();
+        self.note_tick_delay(now);
         self.exchange_space_reports(now);
         self.note_commit_index(now);
         self.hand_over_for_shutdown(now);

@@ -115,6 +115,24 @@ fn a_silent_leader_of_an_idle_cluster_is_replaced_unless_it_cannot_answer_pings(
 }
 
 #[test]
+fn followers_wait_longer_for_the_leader_only_while_their_own_ticks_are_often_late() {
+    for (late_ticks, later_ms, is_replaced) in [(3, 0, true), (10, 0, false), (10, 10_000, true)] {
+        let mut cluster = SimulatedCluster::new(3);
+        for _ in 0..late_ticks {
+            cluster.sleep_us(30_000);
+            cluster.tick();
+        }
+        cluster.run_ms(later_ms);
+        cluster.write(1, put("a", "1"));
+        cluster.nodes.get_mut(&1).expect("it runs").paused = true;
+        cluster.run_ms(300);
+        assert_eq!(cluster.leader(), is_replaced.then_some(2), "{late_ticks} late ticks {later_ms} ms ago");
+        cluster.run_ms(200);
+        assert_eq!(cluster.leader(), Some(2), "the wait has a limit");
+    }
+}
+
+#[test]
 fn members_report_that_no_write_is_committed_while_both_followers_disks_hang() {
     let mut cluster = with_slow_disk(2);
     cluster.nodes.get_mut(&3).expect("it runs").syncs_slowly = true;

@@ -13,7 +13,7 @@
 //! | `follower` | when a follower sends pings, and when it campaigns |
 //! | `election` | who campaigns if the first candidate does not win |
 //! | `detector`, `response_times` | whether a follower suspects the leader |
-//! | `patience` | the limits from which a leader counts as slow |
+//! | `patience`, `tick_delays` | the limits from which a leader counts as slow |
 //! | `apply_lag` | which members should not become the leader now |
 //! | `slow_disk` | when a leader gives up the leadership because of its own disk |
 //! | `halt` | when a member stops applying, and who leads then |
@@ -26,6 +26,7 @@ mod halt;
 mod patience;
 mod response_times;
 mod slow_disk;
+mod tick_delays;
 
 use super::RaftDriver;
 use crate::io::Now;
@@ -156,6 +157,11 @@ impl RaftDriver {
     pub(super) fn hears_leader(&self, now: Now) -> bool {
         let is_recent = now.mono_us < self.takeover.leader_heard_us + self.options.election_us() / 2;
         is_recent && self.leader_term.leader.get() != 0 && !self.leads()
+    }
+
+    /// Measures how late this tick is. Must be called at each tick.
+    pub(super) fn note_tick_delay(&mut self, now: Now) {
+        self.takeover.patience.note_tick(now.mono_us, self.options.tick_us());
     }
 
     /// Begins to count the leader's messages anew. Must be called at each tick.

@@ -1,5 +1,10 @@
 //! Limits from which a leader counts as slow. They follow from the election timeout, and double with each takeover.
 //! Without that, a load that slows whichever member leads would pass the leadership around for ever.
+//!
+//! The limits on response times also rise while this member's own ticks are late: a healthy leader on such a machine
+//! is late, too.
+
+use super::tick_delays::TickDelays;
 
 /// Microseconds without a takeover after which the limits return to their first values.
 const RESET_AFTER_US: u64 = 60_000_000;
@@ -9,6 +14,11 @@ const OVERDUE_DIVISOR: u64 = 20;
 const MEDIAN_DIVISOR: u64 = 10;
 /// The time for which a leader's state may wait for the disk, in limits on a single response time: 200 ms by default.
 const STATE_FACTOR: u64 = 4;
+/// Least limit on a single response time, in repeated delays of this member's ticks. An answer waits for a processor
+/// several times, in several threads.
+const DELAY_FACTOR: u64 = 10;
+/// The election timeout divided by the highest limit that late ticks can cause: 250 ms by default.
+const BUSY_DIVISOR: u64 = 4;
 
 /// The current limits, in microseconds.
 #[derive(Debug)]
@@ -17,11 +27,20 @@ pub(super) struct Patience {
     /// Multiple of the first limits, which applies until `reset_us`.
     factor: u64,
     reset_us: u64,
+    tick_delays: TickDelays,
+    /// Least limit on a single response time that follows from `tick_delays`.
+    busy_us: u64,
 }
 
 impl Patience {
     pub(super) fn new(election_us: u64) -> Self {
-        Self { election_us, factor: 1, reset_us: 0 }
+        Self { election_us, factor: 1, reset_us: 0, tick_delays: TickDelays::default(), busy_us: 0 }
+    }
+
+    /// Adapts the limits to the delay of a tick that was due `interval_us` after the last one.
+    pub(super) fn note_tick(&mut self, now_us: u64, interval_us: u64) {
+        self.tick_delays.record(now_us, interval_us);
+        self.busy_us = (DELAY_FACTOR * self.tick_delays.repeated_us()).min(self.election_us / BUSY_DIVISOR);
     }
 
     /// Doubles the limits after a takeover, up to the election timeout for a single response.
@@ -34,7 +53,7 @@ impl Patience {
 
     /// Time after which the answer to a ping is overdue.
     pub(super) fn overdue_us(&self, now_us: u64) -> u64 {
-        self.election_us / OVERDUE_DIVISOR * self.factor(now_us)
+        self.doubled_us(now_us).max(self.busy_us)
     }
 
     /// Median response time above which a leader is slow.
@@ -44,7 +63,12 @@ impl Patience {
 
     /// Time for which committed entries may wait for the disk of a leader's state.
     pub(super) fn state_us(&self, now_us: u64) -> u64 {
-        self.overdue_us(now_us) * STATE_FACTOR
+        self.doubled_us(now_us) * STATE_FACTOR
+    }
+
+    /// The first limit on a single response time, doubled for each recent takeover.
+    fn doubled_us(&self, now_us: u64) -> u64 {
+        self.election_us / OVERDUE_DIVISOR * self.factor(now_us)
     }
 
     fn factor(&self, now_us: u64) -> u64 {
