@@ -5,6 +5,7 @@ use oarlock_simulator::sim::faults::{Fault, Profile};
 use oarlock_simulator::sim::limits::Limits;
 use oarlock_simulator::sim::report::Stats;
 use oarlock_simulator::sim::run::{SimulationResult, run, run_within};
+use oarlock_types::ReleaseLevel;
 use std::io::Write;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -139,6 +140,39 @@ fn only_the_right_members_wait_or_stop_after_a_mistake() {
     assert_eq!(run(1, Profile::Mistakes, false).trace_hash, run(1, Profile::Mistakes, false).trace_hash);
 }
 
+#[test]
+#[ignore = "needs an optimized build"]
+fn a_half_alive_member_costs_nobody_a_lock() {
+    let seeds: Vec<u64> = (0..100).collect();
+    let (stats, _) = check_all(Profile::HalfAlive, &seeds);
+    let things = [
+        "doors: member became Behind",
+        "doors: member became CutOff",
+        "doors: member became Leaderless",
+        "doors: member became SiteCutOff",
+        "doors: sockets ended",
+        "doors: streams ended",
+        "doors: streams turned away",
+        "idle client: heard of a change within 3 s",
+        "long fault: AllLag",
+        "snapshot: sent",
+        "state: entries applied beside the rounds",
+    ];
+    for thing in things {
+        assert!(stats.get(thing) > 0, "never happened: {thing}");
+    }
+    assert_eq!(run(1, Profile::HalfAlive, false).trace_hash, run(1, Profile::HalfAlive, false).trace_hash);
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn below_its_release_level_a_half_alive_member_keeps_clients_waiting() {
+    let limits = Limits { level: Some(ReleaseLevel(5)), ..Limits::default() };
+    let mut violations =
+        (0..30).filter_map(|seed| run_within(seed, Profile::HalfAlive, &limits, false).verdict.err());
+    assert!(violations.any(|violation| violation.check == "hears_in_time"));
+}
+
 /// Fails if a rare event never happened in many runs, because the simulator would then test less than it seems to.
 fn sometimes(stats: &Stats) {
     let things = [
@@ -152,6 +186,7 @@ fn sometimes(stats: &Stats) {
         "client: fenced",
         "client: session lost",
         "consensus: elections",
+        "doors: streams ended",
         "lock: delays over",
         "lock: gave way",
         "lock: granted at once",

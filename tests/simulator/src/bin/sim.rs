@@ -8,6 +8,7 @@ use oarlock_simulator::sim::limits::{self, Limits};
 use oarlock_simulator::sim::report::Stats;
 use oarlock_simulator::sim::run::{SimulationResult, run_within};
 use oarlock_simulator::sim::shrink::shrink;
+use oarlock_types::ReleaseLevel;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
@@ -27,7 +28,8 @@ struct Args {
     /// Stop after so many minutes, and take as many seeds as fit.
     #[arg(long)]
     minutes: Option<f64>,
-    /// Subject of the runs. By default, seeds that end in 9 run `mistakes`, and all others `everything`.
+    /// Subject of the runs. By default, seeds that end in 8 run `half-alive`, those that end in 9 `mistakes`, and all
+    /// others `everything`.
     #[arg(long, value_enum)]
     only: Option<Profile>,
     /// Print everything that happens. Meant for one seed.
@@ -69,6 +71,9 @@ struct Args {
     /// Heal after so long, such as `9s`, instead of the length that the seed draws.
     #[arg(long, value_parser = limits::length)]
     length: Option<u64>,
+    /// Stay at this release level in `half-alive` runs. Most of them fail at level 5, which lacks their rule.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(5..=i64::from(ReleaseLevel::KNOWN.get())))]
+    level: Option<u32>,
 }
 
 impl Args {
@@ -82,6 +87,7 @@ impl Args {
             strikes: self.strikes.clone(),
             clients: self.clients.clone(),
             length: self.length,
+            level: self.level.map(ReleaseLevel),
         }
     }
 }
@@ -119,7 +125,7 @@ fn main() -> ExitCode {
     if args.coverage {
         print!("{coverage}");
     }
-    if !matches!(args.only, Some(Profile::Sites | Profile::Mistakes)) {
+    if !matches!(args.only, Some(Profile::Sites | Profile::Mistakes | Profile::HalfAlive)) {
         println!("{}", coverage.summary());
     }
     println!("{} seeds, {} failures", stats.get("run: seeds"), failures.len());

@@ -14,6 +14,7 @@
 //!   [`shard_eventually_owned`] |
 //! | watches | [`watch_ordered`], [`watch_no_gap`], [`watch_no_duplicate`], [`watch_atomic`], [`watch_resumable`],
 //!   [`watch_bookmarkable`] |
+//! | long faults | [`hears_in_time`], [`clients_kept`] |
 //! | several sites | the modules of [`sites`] |
 //! | ZooKeeper's clients | the modules of [`zookeeper`] |
 //!
@@ -24,12 +25,14 @@ use std::fmt;
 use std::panic::Location;
 
 pub mod answered_in_time;
+pub mod clients_kept;
 pub mod committed_never_changes;
 pub mod connection_order;
 pub mod election_safety;
 pub mod ephemeral_with_session;
 pub mod errors_of_four_kinds;
 pub mod exactly_once;
+pub mod hears_in_time;
 pub mod linearizable;
 pub mod lock_delay_kept;
 pub mod lock_exclusive;

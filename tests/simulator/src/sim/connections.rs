@@ -1,9 +1,11 @@
 //! Connections of clients to members.
 
+use super::client::{ClientContext, SimulatedClient};
 use super::network::PacketEndpoint;
 use super::node::Node;
 use super::queue::{MS, SECOND};
-use super::world::{ProcessId, SimEvent, World};
+use super::world::{ClientConnection, ProcessId, SimEvent, World};
+use oarlock_node::handle::StreamPurpose;
 use oarlock_node::io::CoreInput;
 use oarlock_node::request::MemberRequest;
 use oarlock_types::Command;
@@ -57,6 +59,7 @@ impl World {
     pub(super) fn close(&mut self, conn: u64) {
         if let Some(node) = self.process_of(conn) {
             self.input(node, CoreInput::Disconnected { conn });
+            self.process_mut(node).and_then(|process| process.doors.streams.remove(&conn));
         }
         if let Some(found) = self.conns.get_mut(&conn) {
             found.broken = true;
@@ -68,5 +71,56 @@ impl World {
         let found = self.conns.get(&conn)?;
         let life = found.life?;
         self.lives(ProcessId { node: found.node, life }).then_some(found.node)
+    }
+
+    /// Lets a client react to a message over a connection.
+    pub fn client(&mut self, conn: u64, act: impl FnOnce(&mut SimulatedClient, &mut ClientContext<'_>)) {
+        let Some(found) = self.conns.get(&conn) else { return };
+        let position = found.client;
+        self.with_client(position, act);
+    }
+
+    pub(super) fn with_client(
+        &mut self,
+        position: usize,
+        act: impl FnOnce(&mut SimulatedClient, &mut ClientContext<'_>),
+    ) {
+        let nodes: Vec<u64> = self.nodes.values().filter(|node| !node.retired).map(|node| node.id).collect();
+        let now = self.queue.now();
+        let log_time_ms = self.log_time_ms();
+        let Some(client) = self.clients.get_mut(position) else { return };
+        let has_session = client.kind.has_session();
+        let mut context = ClientContext {
+            now,
+            log_time_ms,
+            nodes: &nodes,
+            write_mix: &self.settings.write_mix,
+            history: &mut self.history,
+            watches: &mut self.watches,
+            promises: &mut self.promises,
+            tenures: &mut self.tenures,
+            signs: &mut self.signs,
+            stats: &mut self.stats,
+            coverage: &mut self.coverage,
+            leaders: &self.leaders,
+            next_conn: &mut self.next_conn,
+            sends: Vec::new(),
+            closes: Vec::new(),
+        };
+        act(client, &mut context);
+        let (sends, closes) = (context.sends, context.closes);
+        for conn in closes {
+            self.close(conn);
+        }
+        for (node, conn, tag, request) in sends {
+            let purpose = match request {
+                MemberRequest::Watch(_) => Some(StreamPurpose::Watch),
+                _ => has_session.then_some(StreamPurpose::Session),
+            };
+            let opened = ClientConnection { client: position, node, life: None, broken: false, purpose };
+            self.conns.entry(conn).or_insert(opened);
+            self.trace.show(format_args!("request {conn}.{tag} to {node} {request:?}"));
+            self.ask(conn, tag, request);
+        }
     }
 }

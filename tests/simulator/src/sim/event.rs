@@ -7,6 +7,7 @@ use super::zookeeper::ZooKeeperEvent;
 use bytes::Bytes;
 use oarlock_node::applier::heavy_entry::ApplyJob;
 use oarlock_node::consensus::SyncJob;
+use oarlock_node::handle::StreamPurpose;
 use oarlock_node::request::{MemberRequest, RequestResult as Answered, WatchFrame};
 use oarlock_node::storage::state::FlushJob;
 use oarlock_proto::unstable::peer::Envelope;
@@ -171,4 +172,6 @@ pub struct ClientConnection {
     pub life: Option<u64>,
     /// True if the connection is broken.
     pub broken: bool,
+    /// Purpose of the stream; `None` for single calls, which the doors never end.
+    pub purpose: Option<StreamPurpose>,
 }

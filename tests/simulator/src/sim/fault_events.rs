@@ -343,8 +343,13 @@ impl World {
         }
         let alive = *self.chance.pick(&running);
         self.next_conn += 1;
-        let conn =
-            ClientConnection { client: usize::MAX, node: alive.node, life: Some(alive.life), broken: false };
+        let conn = ClientConnection {
+            client: usize::MAX,
+            node: alive.node,
+            life: Some(alive.life),
+            broken: false,
+            purpose: None,
+        };
         self.conns.insert(self.next_conn, conn);
         self.queue.after(MS, SimEvent::Ask { conn: self.next_conn, tag: 1, request });
     }

@@ -165,12 +165,18 @@ pub enum Profile {
     ZooKeeper,
     /// Forced members, copies and old directories, which make members accuse each other.
     Mistakes,
+    /// One long fault, during which idle clients must learn of changes and keep their sessions.
+    HalfAlive,
 }
 
 impl Profile {
     /// Returns the subject of a seed for which none was chosen.
     pub fn of_seed(seed: u64) -> Self {
-        if seed % 10 == 9 { Self::Mistakes } else { Self::Everything }
+        match seed % 10 {
+            8 => Self::HalfAlive,
+            9 => Self::Mistakes,
+            _ => Self::Everything,
+        }
     }
 
     /// Returns the maximum number of clients of each kind.
@@ -185,7 +191,7 @@ impl Profile {
                 ]
             }
             Self::Locks => vec![(ClientKind::Claimant, 5)],
-            Self::Sites | Self::Mistakes => Vec::new(),
+            Self::Sites | Self::Mistakes | Self::HalfAlive => Vec::new(),
             Self::ZooKeeper => vec![(ClientKind::Session, 1), (ClientKind::Raw, 2)],
         }
     }
@@ -241,6 +247,11 @@ impl RunSettings {
                 // These runs make their own faults, one for each second of the length.
                 enabled.clear();
                 (*chance.pick(&[3, 3, 3, 5]), chance.between(3, 12) * SECOND, 200)
+            }
+            Profile::HalfAlive => {
+                // These runs make their own fault, which lasts five session timeouts.
+                enabled.clear();
+                (*chance.pick(&[3, 3, 5]), 5 * chance.between(3, 5) * SECOND, 100)
             }
             Profile::Sites => {
                 enabled.retain(|fault| super::sites::MEMBER_FAULTS.contains(fault));

@@ -6,6 +6,7 @@
 use super::faults::Fault;
 use super::queue::{SECOND, Time};
 use clap::ValueEnum;
+use oarlock_types::ReleaseLevel;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -20,6 +21,8 @@ pub struct Limits {
     pub clients: Option<BTreeSet<u64>>,
     /// Length of the phase with faults.
     pub length: Option<Time>,
+    /// Highest release level, in runs with a long fault.
+    pub level: Option<ReleaseLevel>,
 }
 
 impl Limits {
@@ -53,6 +56,9 @@ impl fmt::Display for Limits {
         }
         if let Some(length) = self.length {
             write!(f, "--length {}s ", length / SECOND)?;
+        }
+        if let Some(level) = self.level {
+            write!(f, "--level {level} ")?;
         }
         Ok(())
     }
@@ -97,6 +103,7 @@ mod tests {
             strikes: Some([3, 12].into()),
             clients: Some(BTreeSet::new()),
             length: Some(9 * SECOND),
+            level: None,
         };
         let text = limits.to_string();
         assert_eq!(text, "--faults kill,power-cut-in-write --strikes 3,12 --clients none --length 9s ");
@@ -106,6 +113,7 @@ mod tests {
             strikes: Some(numbers(words[3]).expect("numbers")),
             clients: Some(numbers(words[5]).expect("nobody")),
             length: Some(length(words[7]).expect("a length")),
+            level: None,
         };
         assert_eq!(read, limits);
         assert!(faults("kill,flood").is_err() && numbers("1,x").is_err() && length("9").is_err());

@@ -41,7 +41,7 @@ impl World {
             }
             CoreOutput::Sync(job) => self.begin_sync(alive, job),
             CoreOutput::Flush(job) => self.begin_in_background(alive, Job::Flush(job), 20 * MS),
-            CoreOutput::Apply(job) => self.begin(alive, Job::Apply(job), 20 * MS),
+            CoreOutput::Apply(job) => self.begin_heavy_entry(alive, Job::Apply(job)),
             CoreOutput::Drop(spent) => drop(spent),
             // A simulated disk has no tables to compact.
             CoreOutput::RecoverDiskSpace { .. } => {}
@@ -84,9 +84,10 @@ impl World {
         Ok(())
     }
 
-    fn begin(&mut self, alive: ProcessId, job: Job, mean: Time) {
-        let delay = self.chance.exponential(mean) + MS;
-        self.queue.after(delay, SimEvent::Job(alive, job));
+    fn begin_heavy_entry(&mut self, alive: ProcessId, job: Job) {
+        let end = self.queue.now() + self.chance.exponential(20 * MS) + MS;
+        let earliest = self.process(alive.node).map_or(0, |process| process.overload.heavy_entries_end());
+        self.queue.at(end.max(earliest), SimEvent::Job(alive, job));
     }
 
     /// Begins a job that ends after the earlier ones of its process, as on the server's background thread.
@@ -261,7 +262,9 @@ impl World {
         );
         match (checkpoint.filter(|checkpoint| checkpoint.meta.index == index), arrival) {
             (Some(checkpoint), Some(at)) => {
-                let at = at + self.chance.exponential(200 * MS);
+                let earliest =
+                    self.process(to.get()).map_or(0, |process| process.overload.snapshots_arrive());
+                let at = earliest.max(at + self.chance.exponential(200 * MS));
                 self.doom_snapshot(from.node, to.get(), at);
                 self.stats.count("snapshot: sent");
                 self.queue.at(at, SimEvent::Snapshot { from, to: to.get(), checkpoint, message });
@@ -297,7 +300,7 @@ impl World {
     }
 
     /// Returns the time at which a message arrives at a client, unless it is lost.
-    fn client_arrival(&mut self, origin: Origin) -> Option<Time> {
+    pub(super) fn client_arrival(&mut self, origin: Origin) -> Option<Time> {
         let conn = *self.conns.get(&origin.conn)?;
         if conn.broken {
             return None;
@@ -320,6 +323,9 @@ impl World {
         }
         if let (Some(found), Some(alive)) = (self.conns.get_mut(&conn), here) {
             found.life = Some(alive.life);
+        }
+        if found.purpose.is_some_and(|purpose| !self.admit_stream(found.node, conn, purpose)) {
+            return;
         }
         if let MemberRequest::Watch(spec) = &request
             && spec.start.get() > 1

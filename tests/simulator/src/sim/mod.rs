@@ -15,11 +15,12 @@
 //!
 //! Modules in reading order: [`chance`], [`queue`], [`trace`], [`clock`], [`disk`], [`base`], [`network`],
 //! [`observed_log`], [`thresholds`], [`node`], [`workload`], [`objects`], [`client_context`], [`client`], [`watcher`],
-//! [`limits`], [`faults`], [`ledger`], [`coverage`], [`event`], [`world`], `connections`, `round_checks`, `messages`,
-//! `fault_events`, `compound_faults`, [`overload`],
+//! [`limits`], [`faults`], [`ledger`], [`coverage`], [`event`], [`world`], `connections`, [`doors`], `round_checks`,
+//! `messages`, `fault_events`, `compound_faults`, [`overload`],
 //! `process_end`, `pools`, [`run`], [`report`], [`shrink`]; then [`scenario_client`]
 //! and [`scenarios`]: directed schedules instead of random ones; [`sites`]: clusters with several sites;
-//! [`mistakes`]: members that accuse each other; and [`zookeeper`]: clients that speak ZooKeeper's protocol.
+//! [`mistakes`]: members that accuse each other; `half_alive`: one long fault, judged before it ends; and
+//! [`zookeeper`]: clients that speak ZooKeeper's protocol.
 
 pub mod accidents;
 pub mod base;
@@ -31,10 +32,12 @@ mod compound_faults;
 mod connections;
 pub mod coverage;
 pub mod disk;
+pub mod doors;
 pub mod event;
 mod fault_events;
 pub mod faults;
 pub mod first_numbers;
+mod half_alive;
 pub mod ledger;
 pub mod limits;
 mod messages;

@@ -67,6 +67,8 @@ impl PartitionShape {
 pub struct Network {
     /// Quality of the links between members.
     pub link_quality: LinkQuality,
+    /// True while all Raft messages are lost, and no others.
+    pub loses_raft_messages: bool,
     blocked: BTreeSet<(PacketEndpoint, PacketEndpoint)>,
     clogged: BTreeMap<(PacketEndpoint, PacketEndpoint), Time>,
     /// Additional delay of single links, in microseconds.
@@ -80,8 +82,8 @@ impl Network {
         !self.blocked.contains(&(from, to))
     }
 
-    /// Returns the times at which a message arrives: none, one, or two. Only `loose` messages may be reordered and
-    /// duplicated.
+    /// Returns the times at which a message arrives: none, one, or two. Only `loose` messages, which are Raft's, may be
+    /// reordered and duplicated.
     pub fn route(
         &mut self,
         now: Time,
@@ -90,7 +92,8 @@ impl Network {
         loose: bool,
         chance: &mut Chance,
     ) -> Vec<Time> {
-        if !self.is_open(from, to) || chance.permille(self.link_quality.drop_permille) {
+        let is_blocked = !self.is_open(from, to) || (loose && self.loses_raft_messages);
+        if is_blocked || chance.permille(self.link_quality.drop_permille) {
             return Vec::new();
         }
         let mut arrivals = vec![self.arrival(now, from, to, loose, chance)];

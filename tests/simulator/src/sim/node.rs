@@ -4,6 +4,7 @@ use super::base::SimBase;
 use super::chance::Chance;
 use super::clock::Clock;
 use super::disk::SimDisk;
+use super::doors::ProcessDoors;
 use super::first_numbers::FirstNumbers;
 use super::observed_log::{LogNote, LogObserver, ObservedLog, entry_hash};
 use super::overload::ProcessOverload;
@@ -108,7 +109,9 @@ pub struct Node {
 
 /// A running process.
 pub struct Process {
-    core: MemberCore,
+    pub(super) core: MemberCore,
+    /// Streams of clients, and the freshness that ends them.
+    pub doors: ProcessDoors,
     /// Lag of applying, and room for responses.
     pub overload: Arc<ProcessOverload>,
     /// Inputs since the last round.
@@ -300,6 +303,7 @@ impl Node {
         }));
         let process = Process {
             core,
+            doors: ProcessDoors::default(),
             overload,
             inbox: VecDeque::new(),
             busy_until: 0,
@@ -359,9 +363,11 @@ impl Node {
         let Some(process) = &mut self.process else { return Ok(false) };
         process.planned = false;
         process.core.withhold_entries(process.overload.begin_round(now));
+        let awaits_installation = process.core.is_installing() && process.background_busy_until > now;
+        let is_awake = !process.overload.lacks_room() && !awaits_installation;
         for input in process.inbox.drain(..) {
             match &input {
-                CoreInput::Tick if !process.overload.lacks_room() => process.ticks += 1,
+                CoreInput::Tick if is_awake => process.ticks += 1,
                 CoreInput::Request { origin, request, .. } => process.asked.push((*origin, request.clone())),
                 CoreInput::Disconnected { conn } => process.gone.push(*conn),
                 _ => {}

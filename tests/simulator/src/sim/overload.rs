@@ -1,4 +1,4 @@
-//! Overload of a process: applying that lags, and no memory for responses.
+//! Overload of a process: applying that lags, slow snapshots, and no memory for responses.
 
 use super::chance::Chance;
 use super::queue::{SECOND, Time};
@@ -17,6 +17,10 @@ pub struct ProcessOverload(Mutex<OverloadState>);
 #[derive(Debug, Default)]
 struct OverloadState {
     lags_until: Time,
+    /// Time before which no heavy entry is applied.
+    heavy_entries_end: Time,
+    /// Time before which no snapshot arrives.
+    snapshots_arrive: Time,
     shortage: Option<ResponseShortage>,
     /// A response was refused in the last round.
     has_refused: bool,
@@ -51,6 +55,24 @@ impl ProcessOverload {
     /// Returns the microseconds until the next round, if a response waits for room.
     pub(super) fn retry_in_us(&self) -> Option<u64> {
         self.state().has_refused.then_some(RETRY_US)
+    }
+
+    /// Lets heavy entries take until this time.
+    pub(super) fn delay_heavy_entries(&self, until: Time) {
+        self.state().heavy_entries_end = until;
+    }
+
+    pub(super) fn heavy_entries_end(&self) -> Time {
+        self.state().heavy_entries_end
+    }
+
+    /// Lets the snapshots for this process take until this time.
+    pub(super) fn delay_snapshots(&self, until: Time) {
+        self.state().snapshots_arrive = until;
+    }
+
+    pub(super) fn snapshots_arrive(&self) -> Time {
+        self.state().snapshots_arrive
     }
 
     /// Ends the overload.

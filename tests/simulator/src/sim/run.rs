@@ -16,6 +16,7 @@ use crate::checks::session_eventually::LiveSession;
 use crate::checks::{self, Checked, Violation};
 use crate::history::{ClientOperation, SimulatedOutcome, number_in};
 use crate::model::objects::claim_requests;
+use oarlock_node::handle::MemberFreshness;
 use oarlock_node::request::{AdminRequest, Consistency, MemberReply, MemberRequest};
 use oarlock_types::command::{KeyRange, QueryReply, RangeQuery};
 use oarlock_types::lock::{LockEvent, LockQuery, LockReply};
@@ -70,6 +71,7 @@ impl SimulationResult {
             Profile::Everything if Profile::of_seed(self.seed) == Profile::Everything => "",
             Profile::Everything => "--only everything ",
             Profile::Mistakes => "--only mistakes ",
+            Profile::HalfAlive => "--only half-alive ",
             Profile::Locks => "--only locks ",
             Profile::Sites => "--only sites ",
             Profile::ZooKeeper => "--only zookeeper ",
@@ -93,6 +95,7 @@ pub fn run_within(seed: u64, profile: Profile, limits: &Limits, print: bool) -> 
     let live = || match profile {
         Profile::Sites => super::sites::live(&mut world),
         Profile::Mistakes => super::mistakes::live(&mut world),
+        Profile::HalfAlive => super::half_alive::live(&mut world),
         Profile::Everything | Profile::Locks | Profile::ZooKeeper => world.live(),
     };
     let lived = std::panic::catch_unwind(std::panic::AssertUnwindSafe(live));
@@ -278,6 +281,9 @@ impl World {
         if let Some(id) = members.iter().find(behind) {
             return Some(format!("member {id} applied {:?} of {last}", self.applied.get(id)));
         }
+        if let Some(id) = members.iter().find(|id| self.freshness(**id) != Some(MemberFreshness::Current)) {
+            return Some(format!("member {id} is {:?}", self.freshness(*id)));
+        }
         let all_new = members.iter().all(|id| self.nodes[id].program == ReleaseLevel::KNOWN);
         if all_new && self.level < ReleaseLevel::KNOWN {
             return Some(format!(
@@ -406,7 +412,7 @@ impl World {
     }
 
     /// Checks the results of clients and watches so far.
-    fn judge_histories(&mut self) -> Checked {
+    pub(super) fn judge_histories(&mut self) -> Checked {
         let ledger = &self.ledger;
         let undecided = checks::linearizable::check(&self.history, workload::is_register)?;
         checks::revision_order::check(&self.history, &ledger.events)?;

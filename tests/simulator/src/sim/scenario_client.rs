@@ -6,6 +6,7 @@ use super::world::{ClientConnection, SimEvent, World};
 use crate::checks::session_not_early::Promise;
 use crate::history::{ClientOperation, SimulatedOutcome};
 use crate::watch_record::WatchRecord;
+use oarlock_node::handle::StreamPurpose;
 use oarlock_node::request::{
     Certainty, MemberReply, MemberRequest, Refusal, RequestResult as Answered, WatchFrame, WatchSpec,
 };
@@ -36,8 +37,18 @@ impl World {
     pub fn connect(&mut self, number: u64, node: u64) -> u64 {
         self.next_conn += 1;
         let client = (SCENARIO_CLIENTS + number) as usize;
-        self.conns.insert(self.next_conn, ClientConnection { client, node, life: None, broken: false });
+        self.conns.insert(
+            self.next_conn,
+            ClientConnection { client, node, life: None, broken: false, purpose: None },
+        );
         self.next_conn
+    }
+
+    /// Opens a connection that the doors end like a stream with this purpose.
+    pub fn open_stream(&mut self, number: u64, node: u64, purpose: StreamPurpose) -> u64 {
+        let conn = self.connect(number, node);
+        self.conns.entry(conn).and_modify(|opened| opened.purpose = Some(purpose));
+        conn
     }
 
     /// Sends a request over a connection. Returns the index of the operation in the history.
@@ -91,6 +102,9 @@ impl World {
     /// Opens a watch over a connection. Returns its index in the list of watches.
     pub fn watch_by_hand(&mut self, conn: u64, spec: WatchSpec) -> usize {
         let ClientConnection { client, node, .. } = self.conns[&conn];
+        self.conns
+            .entry(conn)
+            .and_modify(|found| found.purpose = found.purpose.or(Some(StreamPurpose::Watch)));
         let watched = self.watches.len();
         self.watches.push(WatchRecord {
             client: client as u64,

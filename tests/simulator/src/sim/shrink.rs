@@ -216,6 +216,7 @@ mod tests {
             strikes: Some([3, 7].into()),
             clients: Some([2].into()),
             length: Some(5 * SECOND),
+            level: None,
         };
         assert_eq!(limits, expected);
         assert!(told > 0 && runs < 200, "{told} of {runs}");

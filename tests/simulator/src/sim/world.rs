@@ -2,7 +2,7 @@
 
 use super::accidents::AccidentRecord;
 use super::chance::Chance;
-use super::client::{ClientContext, ClientKind, SimulatedClient};
+use super::client::{ClientKind, SimulatedClient};
 use super::clock::Clock;
 use super::coverage::{Feature, FeatureCoverage};
 pub use super::event::{ClientConnection, FaultEnd, Job, ProcessId, SimEvent};
@@ -11,7 +11,7 @@ use super::ledger::Ledger;
 use super::limits::Limits;
 use super::mistakes::SimulatedTransport;
 use super::network::Network;
-use super::node::{ApplyNote, Node, StartResult};
+use super::node::{ApplyNote, Node, Process, StartResult};
 use super::queue::{MS, Queue, Time};
 use super::report::Stats;
 use super::scenario_client::ScenarioClient;
@@ -293,6 +293,15 @@ impl World {
         found.process.as_ref().map(|_| ProcessId { node, life: found.life })
     }
 
+    /// Returns the state of a member's process, if the member runs.
+    pub(super) fn process(&self, node: u64) -> Option<&Process> {
+        self.nodes.get(&node)?.process.as_ref()
+    }
+
+    pub(super) fn process_mut(&mut self, node: u64) -> Option<&mut Process> {
+        self.nodes.get_mut(&node)?.process.as_mut()
+    }
+
     fn start(&mut self, id: u64) -> Checked {
         let now = self.queue.now();
         let may_start =
@@ -372,12 +381,13 @@ impl World {
         let now = self.queue.now();
         let node = &self.nodes[&alive.node];
         let next = node.clock.true_duration(super::node::TICK_MS * MS);
-        let frozen = node
-            .process
-            .as_ref()
-            .is_some_and(|process| process.frozen_until.max(process.no_ticks_until) > now);
+        let is_paused = node.process.as_ref().is_some_and(|process| process.frozen_until > now);
+        let lacks_ticks = node.process.as_ref().is_some_and(|process| process.no_ticks_until > now);
         self.queue.after(next, SimEvent::Tick(alive));
-        if !frozen {
+        if !is_paused {
+            self.watch_core(alive.node);
+        }
+        if !is_paused && !lacks_ticks {
             // A real member keeps trying to connect to all others.
             self.greet_all(alive.node);
             self.input(alive.node, CoreInput::Tick);
@@ -427,7 +437,9 @@ impl World {
             Some(process) => std::mem::take(&mut process.held),
             None => return Ok(()),
         };
-        self.effects(alive, held)
+        self.effects(alive, held)?;
+        self.publish_freshness(alive.node);
+        Ok(())
     }
 
     /// Carries out the outputs of a round.
@@ -436,56 +448,6 @@ impl World {
             self.effect(alive, output)?;
         }
         Ok(())
-    }
-
-    /// Lets a client react to a message over a connection.
-    pub fn client(&mut self, conn: u64, act: impl FnOnce(&mut SimulatedClient, &mut ClientContext<'_>)) {
-        let Some(found) = self.conns.get(&conn) else { return };
-        let position = found.client;
-        self.with_client(position, act);
-    }
-
-    pub(super) fn with_client(
-        &mut self,
-        position: usize,
-        act: impl FnOnce(&mut SimulatedClient, &mut ClientContext<'_>),
-    ) {
-        let nodes: Vec<u64> = self.nodes.values().filter(|node| !node.retired).map(|node| node.id).collect();
-        let now = self.queue.now();
-        let log_time_ms = self.log_time_ms();
-        let Some(client) = self.clients.get_mut(position) else { return };
-        let mut context = ClientContext {
-            now,
-            log_time_ms,
-            nodes: &nodes,
-            write_mix: &self.settings.write_mix,
-            history: &mut self.history,
-            watches: &mut self.watches,
-            promises: &mut self.promises,
-            tenures: &mut self.tenures,
-            signs: &mut self.signs,
-            stats: &mut self.stats,
-            coverage: &mut self.coverage,
-            leaders: &self.leaders,
-            next_conn: &mut self.next_conn,
-            sends: Vec::new(),
-            closes: Vec::new(),
-        };
-        act(client, &mut context);
-        let (sends, closes) = (context.sends, context.closes);
-        for conn in closes {
-            self.close(conn);
-        }
-        for (node, conn, tag, request) in sends {
-            self.conns.entry(conn).or_insert(ClientConnection {
-                client: position,
-                node,
-                life: None,
-                broken: false,
-            });
-            self.trace.show(format_args!("request {conn}.{tag} to {node} {request:?}"));
-            self.ask(conn, tag, request);
-        }
     }
 }
 

@@ -46,6 +46,16 @@ pub struct SessionObserver {
 }
 
 impl SessionObserver {
+    /// Returns the highest revision of an event.
+    pub fn announced(&self) -> u64 {
+        self.announced
+    }
+
+    /// Returns whether a one-time watch has not fired.
+    pub fn has_watch(&self) -> bool {
+        !self.armed.is_empty()
+    }
+
     /// Begins a new connection. Returns the one-time watches to set again; recursive ones are dropped.
     pub fn reconnect(&mut self) -> Vec<(ZnodeWatch, Bytes)> {
         self.subtrees.clear();

@@ -21,7 +21,7 @@ pub enum ClientKind {
 
 impl ClientKind {
     /// Returns whether a client of this kind keeps a session.
-    pub(super) fn has_session(self) -> bool {
+    pub(in crate::sim) fn has_session(self) -> bool {
         matches!(self, Self::Session | Self::Claimant | Self::PoolMember)
     }
 

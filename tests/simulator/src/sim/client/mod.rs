@@ -48,7 +48,7 @@ const RETAIN_MS: u64 = 3_600_000;
 pub struct SimulatedClient {
     /// Number of the client.
     pub number: u64,
-    kind: ClientKind,
+    pub(super) kind: ClientKind,
     chance: Chance,
     link: Option<ClientLink>,
     calls: BTreeMap<u64, PendingRequest>,

@@ -4,6 +4,7 @@
 /// Each check, with the bug that it must find. Choose a bug that the check finds within a few seeds.
 pub(super) const BUG_BY_CHECK: &[(&str, &str)] = &[
     ("answered_in_time", "read_never_answered"),
+    ("clients_kept", "mark_is_commit"),
     ("committed_never_changes", "log_alters_term"),
     ("connection_order", "forwards_overtake"),
     ("covered_survives", "covered_by_one"),
@@ -12,6 +13,7 @@ pub(super) const BUG_BY_CHECK: &[(&str, &str)] = &[
     ("errors_of_four_kinds", "hidden_copy_refused"),
     ("exactly_once", "forget_before_deadline"),
     ("forward_only", "failover_without_jump"),
+    ("hears_in_time", "keep_alive_while_behind"),
     ("lag_is_upper_bound", "lag_without_quorum"),
     ("linearizable", "reuse_read_context"),
     ("lock_delay_kept", "ignore_lock_delay"),

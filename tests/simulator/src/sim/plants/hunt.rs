@@ -1,7 +1,7 @@
 //! Runs seeds with a deliberate bug until a check finds it.
 
 use super::expected_checks::file_name;
-use super::list::{MISTAKES, POOLS, SITES, ZOOKEEPER};
+use super::list::{HALF_ALIVE, MISTAKES, POOLS, SITES, ZOOKEEPER};
 use super::{PlantedBug, all};
 use crate::checks::Violation;
 use crate::sim::faults::Profile;
@@ -48,6 +48,7 @@ pub fn hunt(plant: &PlantedBug, first_seed: u64, seeds_max: u64, print: bool) ->
             None if plant.area == POOLS && !has_pool(seed) => return None,
             None => {
                 let profile = match plant.area {
+                    HALF_ALIVE => Profile::HalfAlive,
                     MISTAKES => Profile::Mistakes,
                     SITES => Profile::Sites,
                     ZOOKEEPER => Profile::ZooKeeper,

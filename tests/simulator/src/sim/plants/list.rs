@@ -29,8 +29,11 @@ pub(super) const ZOOKEEPER: &str = "zookeeper";
 /// Area of the bugs that only runs with accusations can find.
 pub(super) const MISTAKES: &str = "mistakes";
 
+/// Area of the bugs that only runs with one long fault can find.
+pub(super) const HALF_ALIVE: &str = "half-alive";
+
 /// List of the bugs.
-pub(super) const ALL: [PlantedBug; 131] = [
+pub(super) const ALL: [PlantedBug; 133] = [
     found_by_seeds("skip_sync", "storage", "the log is not synced"),
     found_by_seeds(
         "answer_before_persist",
@@ -492,4 +495,6 @@ pub(super) const ALL: [PlantedBug; 131] = [
     found_by_seeds("learner_releases", MISTAKES, "a learner ends the wait of voters"),
     found_by_seeds("overrule_only_deletes", MISTAKES, "an operator's order only deletes the accusations"),
     found_by_seeds("order_covers_all", MISTAKES, "an order to a waiting member covers later accusers"),
+    found_by_seeds("keep_alive_while_behind", HALF_ALIVE, "a member that is behind keeps its sessions"),
+    found_by_seeds("mark_is_commit", HALF_ALIVE, "the mark is the commit index, which a busy cluster lacks"),
 ];

@@ -3,14 +3,16 @@
 
 use super::scenario_world::{ScenarioEnd, ScenarioStepResult, ScenarioWorld, newest_leader};
 use super::{ALONE, LOADED, Scenario, ScenarioSetup};
+use crate::checks::clients_kept;
 use crate::history::SimulatedOutcome;
 use crate::sim::network::PacketEndpoint;
 use crate::sim::queue::{MS, Time};
+use oarlock_node::handle::MemberFreshness;
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest};
 use oarlock_types::ReleaseLevel;
 
 /// Scenarios of this file.
-pub(super) const ALL: [Scenario; 11] = [
+pub(super) const ALL: [Scenario; 12] = [
     Scenario {
         name: "slow_disk_delays_no_write",
         source: "etcd #15247; TiKV rfcs#112",
@@ -101,6 +103,14 @@ pub(super) const ALL: [Scenario; 11] = [
         judged_by: "health_needs_commit",
         participants: ALONE,
         script: disks_of_all_followers_hang,
+    },
+    Scenario {
+        name: "leader_of_idle_cluster_is_deaf",
+        source: "Oarlock's own design",
+        recreates: "the leader hears nobody, and its heartbeats delay the election, while no client writes",
+        judged_by: "clients_kept",
+        participants: ALONE,
+        script: leader_of_idle_cluster_is_deaf,
     },
 ];
 
@@ -294,6 +304,27 @@ fn disks_of_all_followers_hang(scenario: &mut ScenarioWorld) -> ScenarioStepResu
     scenario.pass(3_000)?;
     let is_reported = are_commits_stalled(scenario, leader)?;
     scenario.promised(CHECK, "the report ends when the disks work again", !is_reported)
+}
+
+fn leader_of_idle_cluster_is_deaf(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let leader = leader_in_use(scenario)?;
+    let followers = scenario.others(leader);
+    scenario.pass(3_000)?;
+    for follower in &followers {
+        scenario.world.network.block(PacketEndpoint::Node(*follower), PacketEndpoint::Node(leader));
+    }
+    scenario.leader_after(leader)?;
+    scenario.pass(1_000)?;
+
+    for follower in followers {
+        let changes = &scenario.world.process(follower).expect("no member stops").doors.changes;
+        clients_kept::check_member(
+            follower,
+            changes,
+            &[MemberFreshness::Current, MemberFreshness::Leaderless],
+        )?;
+    }
+    Ok(())
 }
 
 /// Asks a member for the part of its status that makes `/health` fail although reads work.

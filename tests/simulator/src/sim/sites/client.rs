@@ -12,6 +12,7 @@ use crate::sim::chance::Chance;
 use crate::sim::queue::{MS, SECOND, Time};
 use crate::sim::world::World;
 use bytes::Bytes;
+use oarlock_node::handle::StreamPurpose;
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
 use oarlock_node::sites::WriteCoverage;
 use oarlock_types::command::{OpenSession, QueryReply, ReplyBody};
@@ -132,7 +133,10 @@ impl SiteClient {
         self.ask_for_coverage(world)?;
         if self.connection.is_none() && now >= self.idle_until && !members.is_empty() {
             let member = self.choose_member(members, now);
-            let id = world.connect(self.number, member);
+            let id = match self.lock {
+                Some(_) => world.open_stream(self.number, member, StreamPurpose::Session),
+                None => world.connect(self.number, member),
+            };
             self.connection = Some(SiteConnection { id, member, timeline: None });
         }
         if let Some(connection) = self.connection

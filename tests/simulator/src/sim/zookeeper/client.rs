@@ -35,6 +35,17 @@ pub(super) struct ZooKeeperClient {
     /// Time until which the client sends nothing.
     pub(super) silent_until: Time,
     pub(super) is_done: bool,
+    /// The only work of a client that sends no random requests.
+    pub(super) idle_watch: Option<IdleZnodeWatch>,
+}
+
+/// A znode that an idle client watches, as holders and waiters of ZooKeeper's locks do.
+pub(in crate::sim) struct IdleZnodeWatch {
+    pub(in crate::sim) path: &'static str,
+    /// Write with which the client creates the znode, until it is sent.
+    pub(in crate::sim) first_write: Option<ZnodeWriteKind>,
+    /// Members in the order in which the client tries them, beginning with the next one.
+    pub(in crate::sim) endpoints: Vec<u64>,
 }
 
 /// The client's knowledge of its session.
@@ -76,6 +87,7 @@ impl ZooKeeperClient {
             idle_until: 0,
             silent_until: 0,
             is_done: false,
+            idle_watch: None,
         }
     }
 
@@ -104,13 +116,29 @@ impl ZooKeeperClient {
         if !link.is_attached || link.pending.len() >= PENDING_MAX {
             return;
         }
+        let is_ping_due = now > link.sent + self.timeout / 3;
         if world.healing && link.pending.is_empty() {
             self.send(world, vec![ZooKeeperCall::Sync { known: world.zookeeper.known }], 0);
-        } else if !world.healing && now >= self.idle_until {
+        } else if let Some(call) = self.next_idle_call(world) {
+            self.send(world, vec![call], 0);
+        } else if !world.healing && now >= self.idle_until && self.idle_watch.is_none() {
             self.act(world);
-        } else if now > link.sent + self.timeout / 3 {
+        } else if is_ping_due {
             self.send(world, vec![ZooKeeperCall::Ping], 0);
         }
+    }
+
+    /// Returns the request with which an idle client creates its znode, or sets the next watch on it.
+    fn next_idle_call(&mut self, world: &mut World) -> Option<ZooKeeperCall> {
+        let watch = self.idle_watch.as_mut()?;
+        let path = watch.path;
+        if let Some(kind) = watch.first_write.take() {
+            return Some(ZooKeeperCall::Write { number: self.number_write(world), kind, path });
+        }
+
+        let is_waiting = self.link.as_ref().is_some_and(|link| !link.pending.is_empty());
+        let read = ZnodeRead { part: ZnodePart::Stat, path: path.into(), watch: true };
+        (!is_waiting && !self.session.observer.has_watch()).then_some(ZooKeeperCall::Read(read))
     }
 
     /// Sends a batch of random requests.
@@ -195,7 +223,14 @@ impl ZooKeeperClient {
 
     fn connect(&mut self, world: &mut World) {
         let nodes: Vec<u64> = world.nodes.values().filter(|node| !node.retired).map(|node| node.id).collect();
-        let Some(conn) = world.open_socket(self.position, *self.chance.pick(&nodes)) else { return };
+        let node = match &mut self.idle_watch {
+            Some(IdleZnodeWatch { endpoints, .. }) => {
+                endpoints.rotate_left(1);
+                endpoints[endpoints.len() - 1]
+            }
+            None => *self.chance.pick(&nodes),
+        };
+        let Some(conn) = world.open_socket(self.position, node) else { return };
         let ZooKeeperSession { id, secret, zxid, .. } = &self.session;
         let secret = if *id == 0 { &[0; 16] } else { &secret[..] };
         world.send_to_socket(conn, wire::connect(*zxid, self.timeout / MS, *id, secret), 0);

@@ -4,8 +4,8 @@
 //!   client ◄── bytes ──► network ◄── bytes ──► socket with ZooKeeperClientConnection ◄── requests, results ──► member's core
 //! ```
 //!
-//! Only runs of [`Profile::ZooKeeper`] have such clients. Each shares its machine, and so its faults, with one of the
-//! run's other clients. Modules: `wire` (frames), `client` (requests), `replies` (their checks), `socket`.
+//! In runs of [`Profile::ZooKeeper`], each such client shares its machine, and so its faults, with one of the run's
+//! other clients. Runs with a long fault have idle ones. Modules: `wire` (frames), `client` (requests), `replies` (their checks), `socket`.
 //!
 //! [`ZooKeeperClientConnection`]: oarlock_zookeeper::connection::ZooKeeperClientConnection
 
@@ -13,6 +13,9 @@ mod client;
 mod replies;
 mod socket;
 mod wire;
+
+pub(super) use client::IdleZnodeWatch;
+pub(super) use wire::ZnodeWriteKind;
 
 use super::faults::{Fault, Profile};
 use super::queue::{MS, Time};
@@ -73,6 +76,12 @@ impl ZooKeeperWorld {
         }
     }
 
+    /// Returns the revision up to which a client knows all changes of the znodes that it watches.
+    pub(super) fn known_by(&self, position: usize) -> u64 {
+        let session = &self.clients[position].session;
+        session.zxid.max(session.observer.announced())
+    }
+
     /// Describes a client that has not completed its last sync after the faults, if there is one.
     pub(super) fn unsettled(&self) -> Option<String> {
         let position = self.clients.iter().position(|client| !client.is_done)?;
@@ -93,6 +102,17 @@ impl World {
             self.zookeeper.clients.push(client);
             self.queue.after(100 * MS, SimEvent::ZooKeeper(ZooKeeperEvent::Wake(position)));
         }
+    }
+
+    /// Adds a client that only watches one znode. Returns its position.
+    pub(super) fn add_idle_zookeeper_client(&mut self, watch: IdleZnodeWatch, timeout: Time) -> usize {
+        let position = self.zookeeper.clients.len();
+        let mut client = ZooKeeperClient::new(position, self.chance.fork());
+        client.timeout = timeout;
+        client.idle_watch = Some(watch);
+        self.zookeeper.clients.push(client);
+        self.queue.after(0, SimEvent::ZooKeeper(ZooKeeperEvent::Wake(position)));
+        position
     }
 
     pub(super) fn zookeeper_event(&mut self, event: ZooKeeperEvent) -> Checked {

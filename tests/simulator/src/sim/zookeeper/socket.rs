@@ -10,6 +10,7 @@ use crate::sim::queue::{MS, Time};
 use crate::sim::world::{ProcessId, SimEvent, World};
 use bytes::{Bytes, BytesMut};
 use oarlock_base::config::ZooKeeperSettings;
+use oarlock_node::handle::StreamPurpose;
 use oarlock_node::io::{CoreInput, CoreOutput};
 use oarlock_node::request::{MemberReply, MemberRequest, Origin, Refusal, TaggedRequest};
 use oarlock_types::command::ReplyBody;
@@ -37,6 +38,7 @@ pub(super) struct MemberSocket {
     attached_at: u64,
     is_cut: bool,
     is_closed_by_client: bool,
+    is_stopping: bool,
 }
 
 fn address(client: usize) -> IpAddr {
@@ -44,9 +46,13 @@ fn address(client: usize) -> IpAddr {
 }
 
 impl World {
-    /// Opens a connection to a member, unless its process is down.
+    /// Opens a connection to a member, unless its process is down or turns sessions away.
     pub(super) fn open_socket(&mut self, client: usize, node: u64) -> Option<u64> {
         let process = self.alive(node)?;
+        if self.ends_sockets(node) {
+            self.stats.count("doors: sockets turned away");
+            return None;
+        }
         let settings =
             ZooKeeperSettings { min_session_timeout: Duration::from_secs(1), ..Default::default() };
         let start = ConnectionStart {
@@ -69,12 +75,27 @@ impl World {
             attached_at: 0,
             is_cut: false,
             is_closed_by_client: false,
+            is_stopping: false,
         };
         let conn = FIRST_CONN + self.zookeeper.opened;
         self.zookeeper.opened += 1;
         self.zookeeper.sockets.insert(conn, socket);
         self.trace.note(format_args!("zookeeper client {client} opens {conn} to {node}"));
         Some(conn)
+    }
+
+    fn ends_sockets(&self, node: u64) -> bool {
+        self.process(node).is_some_and(|process| process.doors.end(StreamPurpose::Session))
+    }
+
+    /// Runs the tasks of a member's connections, if they must end.
+    pub(in crate::sim) fn wake_sockets(&mut self, node: u64) {
+        if !self.ends_sockets(node) {
+            return;
+        }
+        for (conn, _) in self.zookeeper.sockets.iter().filter(|(_, socket)| socket.process.node == node) {
+            self.queue.after(0, SimEvent::ZooKeeper(ZooKeeperEvent::Run(*conn)));
+        }
     }
 
     /// Sends a client's bytes, which are `delay` later than usual. No bytes close the connection.
@@ -142,6 +163,11 @@ impl World {
             frozen_until.min(now + 100 * MS)
         } else {
             let now_us = clock.mono_us(now);
+            if !socket.is_stopping && self.ends_sockets(socket.process.node) {
+                self.stats.count("doors: sockets ended");
+                socket.is_stopping = true;
+                socket.connection.stop();
+            }
             self.exchange(conn, &mut socket, now_us);
             let output = socket.connection.take_output(now_us);
             if !output.is_empty() {

@@ -42,7 +42,7 @@ pub(super) enum ZooKeeperCall {
 
 /// Kind of a write.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum ZnodeWriteKind {
+pub(in crate::sim) enum ZnodeWriteKind {
     /// A create with these flags: 1 for ephemeral, plus 2 for sequential.
     Create(i32),
     SetData,
