@@ -31,6 +31,8 @@ HERE = Path(__file__).resolve().parent
 BEHIND = "this member is behind"
 # Seconds after the fault in which a member may still do harm, by executing what it has received during the fault.
 AFTERMATH = 3
+# Seconds for which this process may stall before a miss says little about the server. It runs the proxies of all clients.
+OWN_STALL_MAX = 0.5
 
 
 @dataclass
@@ -38,6 +40,15 @@ class Report:
     outcomes: dict[str, Outcome] = field(default_factory=dict)
     misses: list[str] = field(default_factory=list)
     remark: str = ""
+    # The longest time for which this process did not run, in seconds.
+    own_stall: float = 0
+
+    async def measure_own_stalls(self) -> None:
+        interval = 0.1
+        while True:
+            began = time.monotonic()
+            await asyncio.sleep(interval)
+            self.own_stall = max(self.own_stall, time.monotonic() - began - interval)
 
 
 class Trial:
@@ -86,6 +97,7 @@ class Trial:
         trace = Trace()
         testbed = self._testbed(case)
         async with contextlib.AsyncExitStack() as cleanup:
+            cleanup.callback(asyncio.create_task(report.measure_own_stalls()).cancel)
             try:
                 await testbed.start(cleanup)
                 scene = await assign_members(testbed, case, self.arguments.minutes)
@@ -93,6 +105,8 @@ class Trial:
             except* (ScenarioFailure, WaitTimeout) as failures:
                 report.misses += [f"the case could not be played: {failure}" for failure in failures.exceptions]
 
+            if report.misses and report.own_stall > OWN_STALL_MAX:
+                report.misses.append(f"the trial itself stalled for {report.own_stall:.1f} s; repeat this on a quieter machine")
             if report.misses:
                 kept = self.arguments.logs / case.name.replace("/", ".")
                 kept.mkdir(parents=True, exist_ok=True)
