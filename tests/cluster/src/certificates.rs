@@ -119,7 +119,9 @@ impl Certificates {
     /// Runs `curl` with these arguments, and with the certificate of `user`, if given. Returns all of its output.
     pub fn curl(&self, user: Option<&str>, arguments: &[&str]) -> String {
         let mut command = Command::new("curl");
-        command.args(["-sS", "-m", "10", "--cacert"]).arg(self.file("ca.crt"));
+        command
+            .args(["-sS", "-m", &crate::PATIENCE.as_secs().to_string(), "--noproxy", "*", "--cacert"])
+            .arg(self.file("ca.crt"));
         if let Some(user) = user {
             command.arg("--cert").arg(self.file(&format!("user-{user}.crt")));
             command.arg("--key").arg(self.file(&format!("user-{user}.key")));

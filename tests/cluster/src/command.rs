@@ -1,5 +1,6 @@
 //! Runs the command line as a user does.
 
+use crate::programs::without_settings;
 use crate::{Polling, binary, wait_for_value};
 use serde_json::Value;
 use std::io::Write;
@@ -34,9 +35,9 @@ impl Oarlock {
     /// Returns a command that is not started yet. It neither reads nor writes the settings file of whoever runs the
     /// tests, unless the caller changes `OARLOCK_CONFIG`.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(binary("oarlock"));
+        let mut command = without_settings(binary("oarlock"));
         command.args(arguments).env("OARLOCK_ENDPOINTS", &self.endpoints).stdin(Stdio::null());
-        command.env("OARLOCK_CONFIG", "/dev/null").env_remove("OARLOCK_CONTEXT");
+        command.env("OARLOCK_CONFIG", "/dev/null");
         command
     }
 

@@ -1,5 +1,6 @@
 //! A member: its `oarlockd` process, and requests to it.
 
+use crate::programs::without_settings;
 use crate::{PATIENCE, ServerProcess, binary, runtime_of_test};
 use nix::sys::signal::Signal;
 use oarlock_client::{Tls, secure::Secure};
@@ -126,9 +127,8 @@ impl MemberProcess {
     /// Starts the process. `change` may replace the usual command.
     pub fn start_with(&mut self, change: impl FnOnce(Command) -> Command) {
         let program = self.options.program.clone().unwrap_or_else(|| binary("oarlockd"));
-        let mut command = Command::new(&program);
-        // Members warn about environment variables that look like settings.
-        command.env_remove("OARLOCK_PREVIOUS").env_remove("OARLOCK_REQUIRE").args(self.arguments());
+        let mut command = without_settings(&program);
+        command.args(self.arguments());
         let started = self.process.start(command, |command| change(command).spawn());
         started.unwrap_or_else(|error| panic!("{} cannot be started: {error}", program.display()));
     }

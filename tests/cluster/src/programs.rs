@@ -103,6 +103,17 @@ fn directory_with(targets: &str) -> PathBuf {
     directory.to_owned()
 }
 
+/// Returns a command that does not inherit the settings of whoever runs the tests, such as `OARLOCK_USER`.
+pub(crate) fn without_settings(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in env::vars_os() {
+        if ["OARLOCK_", "ETCD_", "ETCDCTL_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
 /// Returns a command that runs as if it were typed in the root of the checkout.
 fn in_checkout(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);

@@ -1,11 +1,12 @@
 //! Runs one process: tests of one program, or a shell command.
 
 use crate::program::{TestCase, TestProgram};
+use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 use std::fmt;
 use std::io::{self, Read, Seek};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 /// Seconds after which a hanging process is killed, so that the others still run and the report names it.
@@ -77,7 +78,11 @@ impl TestJob<'_> {
         let mut file = tempfile::tempfile()?;
         let mut child =
             command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file.try_clone()?).spawn()?;
-        let processor_time = processor_time_at_exit(&child).unwrap_or_default();
+        let pid = Pid::from_raw(child.id().cast_signed());
+        let processor_time = processor_time_at_exit(pid).unwrap_or_default();
+
+        // A test that was killed has not stopped its servers. Until it is reaped, no other group can get its id.
+        let _ = killpg(pid, Signal::SIGKILL);
         let status = child.wait()?;
 
         let mut output = Vec::new();
@@ -96,8 +101,7 @@ fn failure_of(status: ExitStatus) -> Option<String> {
 }
 
 /// Waits until a child has exited, without reaping it. Returns the processor time of the descendants that it has reaped.
-fn processor_time_at_exit(child: &Child) -> Option<Duration> {
-    let pid = Pid::from_raw(child.id().try_into().ok()?);
+fn processor_time_at_exit(pid: Pid) -> Option<Duration> {
     waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).ok()?;
 
     // `cutime` and `cstime` of proc_pid_stat(5), in hundredths of a second.
@@ -116,5 +120,22 @@ impl fmt::Display for TestJob<'_> {
             }
             Self::Tests { program, tests } => write!(f, "{} ({} tests)", program.name, tests.len()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_killed_job_leaves_no_process() {
+        let outcome = TestJob::Shell("sleep 3600 & echo $!; kill -9 $$").run(0);
+        assert!(outcome.failure.is_some());
+
+        // The command line of a process that has ended is empty until it is reaped.
+        let command_line = format!("/proc/{}/cmdline", outcome.output.lines().next().expect("an id"));
+        oarlock_wait::eventually_blocking("the process ends", || {
+            std::fs::read(&command_line).unwrap_or_default().is_empty()
+        });
     }
 }

@@ -72,6 +72,9 @@ impl TestReport {
         for job in &self.failed_jobs {
             print!("error: failed: {job}");
         }
+        if self.passed + self.failed + self.skipped == 0 {
+            println!("error: no test of this set matches");
+        }
         println!("{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped);
     }
 }

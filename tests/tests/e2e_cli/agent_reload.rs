@@ -19,7 +19,8 @@ fn service(instance: &str, port: u16) -> String {
 /// Returns what the agent says about its services.
 fn listed(port: u16) -> String {
     let url = format!("http://127.0.0.1:{port}/v1/services");
-    let fetched = Command::new("curl").args(["--silent", &url]).output().expect("curl is installed");
+    let fetched =
+        Command::new("curl").args(["--silent", "--noproxy", "*", &url]).output().expect("curl is installed");
     String::from_utf8_lossy(&fetched.stdout).into_owned()
 }
 

@@ -14,7 +14,8 @@ fn once(oarlock: &Oarlock, words: &str, script: &str) -> (i32, String) {
 
 fn page(cluster: &Cluster, path: &str) -> String {
     let url = format!("{}{path}", cluster.members[0].client_url());
-    let fetched = Command::new("curl").args(["--silent", &url]).output().expect("curl is installed");
+    let fetched =
+        Command::new("curl").args(["--silent", "--noproxy", "*", &url]).output().expect("curl is installed");
     String::from_utf8_lossy(&fetched.stdout).into_owned()
 }
 

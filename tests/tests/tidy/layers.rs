@@ -79,11 +79,11 @@ const SHELL: &[&str] = &[
     "storage/table_damage.rs",
     // A flush waits in real time while the disk is full.
     "storage/state/mod.rs",
-    // These maps have a random hash function, but the order in which their entries were inserted.
-    "storage/state/cache.rs",
-    "storage/state/overlay.rs",
-    "watch/lookup_map.rs",
 ];
+
+/// Files whose maps have a random hash function, but the order in which their entries were inserted.
+const RANDOM_HASHES: [&str; 3] =
+    ["storage/state/cache.rs", "storage/state/overlay.rs", "watch/lookup_map.rs"];
 
 /// Import of a function that only computes, from a module with sockets.
 const PURE_IMPORT: &str = "use oarlock_base::net::remote::network";
@@ -117,7 +117,7 @@ fn forbidden_words() -> Vec<(String, Vec<String>)> {
 
 /// After a folder is renamed, its rules must not pass for lack of files.
 pub fn checked_folders_exist(tree: &Tree) -> Vec<String> {
-    let shell = SHELL.iter().map(|part| format!("server/node/src/{part}"));
+    let shell = SHELL.iter().chain(&RANDOM_HASHES).map(|part| format!("server/node/src/{part}"));
     let folders = forbidden_words().into_iter().map(|(folder, _)| folder).chain(shell);
     let empty = folders.filter(|folder| tree.production(folder).next().is_none());
     empty.map(|folder| format!("there is no code in {folder}")).collect()
@@ -142,6 +142,9 @@ pub fn simulated_code_is_deterministic(tree: &Tree) -> Vec<String> {
     let sources = CORE_CRATES.iter().flat_map(|folder| tree.production(folder));
     for source in sources.filter(|source| !is_shell(source.path)) {
         for (kind, words) in NONDETERMINISTIC {
+            if kind == "randomness" && RANDOM_HASHES.iter().any(|file| source.path.ends_with(file)) {
+                continue;
+            }
             let lines =
                 source.search(|line| line != PURE_IMPORT && words.iter().any(|word| holds(line, word)));
             found.extend(lines.iter().map(|line| format!("{line} (uses {kind})")));

@@ -98,6 +98,7 @@ rules! {
     layers::simulated_code_is_deterministic {
         [(DRIVER, "let now = Instant::now();")] => "clocks",
         [("server/node/src/watch/hub.rs", "let now = Instant::now();")] => "clocks",
+        [("server/node/src/watch/lookup_map.rs", "let now = Instant::now();")] => "clocks",
         [("server/node/src/new_module.rs", "let now = SystemTime::now();")] => "clocks",
         [(APPLIER, "use oarlock_base::wall_clock;")] => "clocks",
         [(CONSENSUS, "rand::random()")] => "randomness",
@@ -119,6 +120,8 @@ rules! {
         [(E2E, "tokio::time::timeout(\n    Duration::from_secs(5),\n    reply,\n)")] => "a.rs:1",
         [(E2E, "let reply = timeout(PATIENCE / 10, reply).await;")] => "a.rs:1",
         [(E2E, "let deadline = Instant::now() + LIMIT;")] => "a.rs:1",
+        [(E2E, "assert!(begun.elapsed().as_secs() < 2);")] => "a.rs:1",
+        [(E2E, "child.wait_timeout(SECOND);")] => "a.rs:1",
         [(DRIVER, "#[cfg(test)]\nmod tests {\n    assert!(begun.elapsed() <= SECOND);\n}")] => "a.rs:3",
         [(E2E, "#[ignore = \"needs a quiet machine\"]\nfn a() {\n}\nreplies.recv_timeout(SECOND);")] => "a.rs:4",
         [(E2E, "// Not a timeout: it must elapse.\ntimeout(SECOND, a);\ntimeout(SECOND, b);")] => "a.rs:3",

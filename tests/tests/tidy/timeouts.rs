@@ -12,12 +12,18 @@ const MAY_LIMIT_TIME: [&str; 3] = ["needs a quiet machine", "make bounds", "star
 const EXCUSE: &str = "// Not a timeout: ";
 
 /// Code that is followed by a limit of time.
-const BEFORE_A_LIMIT: [&str; 8] = [
+const BEFORE_A_LIMIT: [&str; 14] = [
     "timeout(",
     "recv_timeout(",
+    "wait_timeout(",
     "set_read_timeout(Some(",
     "Instant::now()+",
+    "Instant::now().checked_add(",
     "elapsed()<",
+    "elapsed().as_secs()<",
+    "elapsed().as_secs_f64()<",
+    "elapsed().as_millis()<",
+    "elapsed().as_micros()<",
     "took<",
     "elapsed<",
     "waited<",
