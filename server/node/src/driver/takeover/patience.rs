@@ -17,7 +17,7 @@ const STATE_FACTOR: u64 = 4;
 /// Least limit on a single response time, in repeated delays of this member's ticks. An answer waits for a processor
 /// several times, in several threads.
 const DELAY_FACTOR: u64 = 10;
-/// The election timeout divided by the highest limit that late ticks can cause: 250 ms by default.
+/// The election timeout divided by the highest first limit that late ticks can cause: 250 ms by default.
 const BUSY_DIVISOR: u64 = 4;
 
 /// The current limits, in microseconds.
@@ -53,7 +53,8 @@ impl Patience {
 
     /// Time after which the answer to a ping is overdue.
     pub(super) fn overdue_us(&self, now_us: u64) -> u64 {
-        self.doubled_us(now_us).max(self.busy_us)
+        let first_us = (self.election_us / OVERDUE_DIVISOR).max(self.busy_us);
+        (first_us * self.factor(now_us)).min(self.election_us)
     }
 
     /// Median response time above which a leader is slow.
@@ -63,12 +64,7 @@ impl Patience {
 
     /// Time for which committed entries may wait for the disk of a leader's state.
     pub(super) fn state_us(&self, now_us: u64) -> u64 {
-        self.doubled_us(now_us) * STATE_FACTOR
-    }
-
-    /// The first limit on a single response time, doubled for each recent takeover.
-    fn doubled_us(&self, now_us: u64) -> u64 {
-        self.election_us / OVERDUE_DIVISOR * self.factor(now_us)
+        self.election_us / OVERDUE_DIVISOR * self.factor(now_us) * STATE_FACTOR
     }
 
     fn factor(&self, now_us: u64) -> u64 {
@@ -79,6 +75,15 @@ impl Patience {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_takeover_also_doubles_the_limits_that_late_ticks_have_raised() {
+        let mut patience = Patience::new(1_000_000);
+        (0..10).for_each(|tick| patience.note_tick(tick * 112_000, 100_000));
+        assert_eq!([patience.overdue_us(0), patience.median_us(0)], [120_000, 12_000]);
+        patience.double(0);
+        assert_eq!([patience.overdue_us(0), patience.state_us(0)], [240_000, 400_000]);
+    }
 
     #[test]
     fn limits_double_up_to_the_election_timeout_and_return_after_a_quiet_minute() {
