@@ -7,9 +7,13 @@ use oarlock_base::config::Config;
 use oarlock_doors::diagnosis::note_graceful_shutdown;
 use oarlock_node::lifecycle::MemberStartError;
 use oarlock_node::runtime::{ExitReason, tokio_runtime};
-use oarlock_node::storage::data_dir::MEMBER;
+use oarlock_node::storage::data_dir::{DataDir, MEMBER};
 use slog::{Logger, info, warn};
+use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// Pause between two attempts to start on a full disk.
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs a server until it ends: by SIGTERM or SIGINT, or because its member was removed or is damaged. A second signal
 /// ends it at once.
@@ -26,7 +30,7 @@ pub fn run(config: &Config, logger: &Logger) -> Result<ExitReason, MemberStartEr
         let _reload = signal(SignalKind::hangup()).map_err(system("cannot wait for SIGHUP"))?;
 
         let mut member = tokio::select! {
-            started = RunningServer::start(config, logger) => started?,
+            started = start(config, logger) => started?,
             // A member that joins may wait long for its cluster.
             () = either(&mut terminate, &mut interrupt) => return Ok(ExitReason::Stopped),
         };
@@ -56,6 +60,24 @@ pub fn run(config: &Config, logger: &Logger) -> Result<ExitReason, MemberStartEr
         note_graceful_shutdown(&config.data_dir.join(MEMBER));
     }
     ending
+}
+
+/// Starts the server. An existing member waits for space if its disk is full.
+async fn start(config: &Config, logger: &Logger) -> Result<RunningServer, MemberStartError> {
+    let mut is_logged = false;
+    loop {
+        match RunningServer::start(config, logger).await {
+            Err(MemberStartError::Storage(error))
+                if error.is_full() && DataDir::has_member(&config.data_dir) =>
+            {
+                if !std::mem::replace(&mut is_logged, true) {
+                    warn!(logger, "the disk is full, and the start waits for space"; "error" => %error);
+                }
+            }
+            started => return started,
+        }
+        tokio::time::sleep(FULL_DISK_PAUSE).await;
+    }
 }
 
 /// Waits until the member has ended by itself. For a repair of its tables, it stops as gracefully as at SIGTERM.

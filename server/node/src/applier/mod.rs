@@ -271,6 +271,11 @@ impl Applier {
         }
         self.next_reclaim_us = now.mono_us + RECLAIM_EVERY_US;
 
+        // On a full disk, the removals would pile up in memory, until no entry could be applied any more.
+        if self.store.is_flush_late() {
+            return;
+        }
+
         // Reclaim at least as many events as are added, if not in this step, then in later ones.
         let extra_events = self.unreclaimed_events.min(self.options.round_records / 4);
         self.unreclaimed_events -= extra_events;

@@ -117,7 +117,7 @@ pub enum NotProposed {
     /// The replica was removed from the cluster.
     #[error("this member was removed from the cluster; ask another one")]
     Removed,
-    /// The limit on uncommitted bytes is reached.
+    /// The limit on uncommitted bytes is reached, or the disk has no space for the entry.
     #[error("too many bytes wait to be committed; retry after a pause")]
     Full,
     /// The entry is larger than allowed.

@@ -14,10 +14,11 @@ impl Replica {
     /// The message is invalid or not for this replica. It is dropped, which Raft tolerates. After
     /// [`StepError::LogLost`] and [`StepError::Contradiction`], however, the caller must stop the member.
     pub fn step(&mut self, message: Bytes) -> Result<(), StepError> {
-        let message = self.admit(message)?;
+        let mut message = self.admit(message)?;
         if message.msg_type() == MessageType::MsgSnapshot {
             return Err(StepError::NotStaged);
         }
+        self.cut_to_log_room(&mut message);
         self.step_admitted(message);
         Ok(())
     }
@@ -33,7 +34,10 @@ impl Replica {
         if message.msg_type() != MessageType::MsgSnapshot {
             return Err(StepError::Forbidden { kind: message.msg_type });
         }
-        self.step_admitted(message);
+        // The installation resets the log, which takes a new segment. On a full disk, the leader must try again.
+        if self.raw.mut_store().log.reserve_segment() {
+            self.step_admitted(message);
+        }
         Ok(())
     }
 

@@ -28,7 +28,7 @@
 //! Modules in reading order: [`options`], [`errors`], `status`, `replica`, `inbound`, `ready`, `backlog`, `sync`,
 //! `early_apply`, `send_window`, `commit_notice`, `entries`, `proposal_cache`, `membership`, `transfer`, `takeover`,
 //! `reads`, `log_view`, `snapshot`, `truncate`, `election_timeout`, `early_election`, [`conf`], `start`, `distant`,
-//! `failover`, `raw_entries`.
+//! `failover`, `raw_entries`, `log_room`.
 
 mod backlog;
 mod commit_notice;
@@ -45,6 +45,7 @@ pub(crate) mod fuzzing;
 mod inbound;
 #[cfg(test)]
 mod inbound_tests;
+mod log_room;
 mod log_view;
 mod membership;
 pub mod options;

@@ -13,7 +13,7 @@ use super::send_window::RecentEntries;
 use super::sync::UnsyncedRound;
 use super::{NotProposed, ReplicaOptions, ReplicaStartError, conf, election_timeout, start};
 use crate::log_format::encode_batch;
-use crate::storage::LogStore;
+use crate::storage::{LogRoom, LogStore};
 use oarlock_types::{EntryStamp, MemberId, Proposal};
 use raft::RawNode;
 use raft::eraftpb::{self, ConfChangeV2, HardState};
@@ -157,6 +157,7 @@ impl Replica {
     pub fn tick(&mut self) {
         self.assert_not_installing();
         self.ticks += 1;
+        self.regain_log_room();
         if self.removed || self.would_win_too_early() {
             return;
         }
@@ -188,6 +189,9 @@ impl Replica {
                 return Err(NotProposed::TooLarge { bytes: data.len() });
             }
             let bytes = data.len();
+            if !self.reserve_log(std::iter::once(bytes)) {
+                return Err(NotProposed::Full);
+            }
             // With the size checked, the raft crate refuses a proposal only for the limit on uncommitted bytes.
             self.raw.propose(Vec::new(), data.into()).map_err(|_| NotProposed::Full)?;
             self.recent_entries.add(self.last_index(), bytes, self.options.queue_bytes / 4);
@@ -208,7 +212,7 @@ impl Replica {
 
     /// Returns whether this leader has room for writes of clients. Its own commands have a reserve beyond that.
     pub fn has_room_for_writes(&self) -> bool {
-        self.raw.raft.uncommitted_size() < self.options.queue_bytes
+        self.raw.raft.uncommitted_size() < self.options.queue_bytes && self.log_room() != LogRoom::Exhausted
     }
 
     /// Last index in the log, durable or not.

@@ -147,7 +147,7 @@ impl RaftDriver {
         let has_crossed = |limit: u64| (left < limit) != (left_before < limit);
         if has_crossed(soft_limit) || has_crossed(hard_limit) {
             let accepts =
-                if left < hard_limit { "only deletes, sessions and compaction" } else { "everything" };
+                if left < hard_limit { "only deletes, sessions, locks and compaction" } else { "everything" };
             slog::warn!(self.logger, "disk space"; "left_mib" => left >> 20, "accepts" => accepts);
         }
     }
@@ -267,7 +267,7 @@ impl RaftDriver {
         self.writes.add(PendingWrite::new(origin, proposal, from, limit, bytes), now.mono_us)?;
 
         // Count the write at once, or a burst could fill the disk between two measurements.
-        self.disk_space.written_bytes += COPIES_PER_WRITE * bytes as u64;
+        self.disk_space.count_write(COPIES_PER_WRITE * bytes as u64);
         Ok(())
     }
 
@@ -299,7 +299,7 @@ impl RaftDriver {
         if let Some(Alarm { node, kind }) = self.cluster.conditions.alarms.iter().find(forbids) {
             return Err(Refusal::Alarmed { node: *node, kind: *kind });
         }
-        if is_allowed_when_full {
+        if is_allowed_when_full && !self.is_log_exhausted() || self.is_affordable_lock_request(command) {
             return Ok(());
         }
 
@@ -307,7 +307,7 @@ impl RaftDriver {
         if !self.is_full() {
             return Err(Refusal::MajorityFull);
         }
-        if self.disk_left_now() < self.options.space_hard_bytes {
+        if self.lacks_disk_space() {
             let reserve_mib = self.options.space_hard_bytes.div_ceil(1 << 20);
             return Err(Refusal::NoSpace { left_mib: self.disk_left_now() >> 20, reserve_mib });
         }
@@ -318,7 +318,11 @@ impl RaftDriver {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.disk_left_now() < self.options.space_hard_bytes || self.state_bytes > self.options.quota_bytes
+        self.lacks_disk_space() || self.state_bytes > self.options.quota_bytes
+    }
+
+    fn lacks_disk_space(&self) -> bool {
+        self.disk_left_now() < self.options.space_hard_bytes || self.is_log_exhausted()
     }
 
     fn read(

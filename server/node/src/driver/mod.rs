@@ -239,7 +239,7 @@ impl RaftDriver {
             }
             ToDriver::Propose(command) => {
                 // The applier decided this as the leader. If that role has ended, the next leader decides for itself.
-                if self.leads() && !self.is_between_timelines() {
+                if self.leads() && !self.is_between_timelines() && self.has_room_for_own_command() {
                     self.own_commands.push_back(command);
                 }
             }

@@ -76,8 +76,9 @@ impl RaftDriver {
 
     fn own_space_report(&self) -> SpaceReport {
         // The estimate of recent writes is too high, and only protects this member's own disk.
-        let is_full =
-            self.disk_left < self.options.space_hard_bytes || self.state_bytes > self.options.quota_bytes;
+        let is_full = self.disk_left < self.options.space_hard_bytes
+            || self.state_bytes > self.options.quota_bytes
+            || self.is_log_exhausted();
         let reports = &self.disk_space.reports;
         let shortages =
             reports.own_disk.into_iter().chain(reports.own_quota).filter(|usage| usage.is_short());
@@ -94,6 +95,12 @@ impl RaftDriver {
         let latest = &self.disk_space.reports.latest;
         let voters = self.cluster.members.iter().filter(|member| !member.learner);
         voters.map(|voter| latest.get(&voter.node).map(|(report, _)| *report).unwrap_or_default())
+    }
+
+    /// Returns each voter, after whether it has reported that it is full.
+    pub(super) fn voters_by_fullness(&self) -> impl Iterator<Item = (bool, MemberId)> {
+        let voters = self.cluster.members.iter().filter(|member| !member.learner);
+        self.voters_space().zip(voters).map(|(report, voter)| (report.is_full, voter.node))
     }
 
     /// Returns the driver's part of the status.

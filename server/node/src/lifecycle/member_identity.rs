@@ -9,8 +9,9 @@ use super::{MemberStartError, local_without_identity};
 use crate::initial_cluster::InitialCluster;
 use crate::log_format::{member_from_proto, member_to_proto};
 use crate::peer::probe::probe;
-use crate::storage::StorageError;
 use crate::storage::data_dir::{DataDir, DirectoryMarker, DirectoryOwner};
+use crate::storage::dir_changes::sync_parent;
+use crate::storage::{StorageError, io_error};
 use hyper_util::rt::TokioIo;
 use oarlock_base::config::{ClusterStart, Config, Founders, Joiner, Url, texts};
 use oarlock_base::net::dial::Dialer;
@@ -277,9 +278,14 @@ pub(super) fn write_first_members(members: &[ClusterMember], data_dir: &Path) ->
     let path = first_members_path(data_dir);
     let put = members.iter().map(member_to_proto).collect();
     let seats = Membership { put, ..Membership::default() };
-    let written =
-        std::fs::write(&path, seats.encode_to_vec()).and_then(|()| std::fs::File::open(&path)?.sync_all());
-    written.map_err(|source| StorageError::Io { action: "write", path, source })
+
+    // On a full disk, a write in place would leave an empty list.
+    let draft = path.with_extension("tmp");
+    let written = std::fs::write(&draft, seats.encode_to_vec())
+        .and_then(|()| std::fs::File::open(&draft)?.sync_all())
+        .and_then(|()| std::fs::rename(&draft, &path));
+    written.map_err(|error| io_error("write", &path, error))?;
+    sync_parent(&path)
 }
 
 /// Replaces that list if ids or peer addresses have changed. A member without a state knows none, and keeps its list.

@@ -53,7 +53,8 @@ pub(super) async fn run(
             let complete = Progress { complete: true, ..Progress::default() };
             send_progress(write, complete).await
         }
-        Err(TransferError::Storage(error)) => shared.inbox.storage_failed(&error),
+        // With a full disk, the received part stays, and the sender tries again.
+        Err(TransferError::Storage(error)) if !error.is_full() => shared.inbox.storage_failed(&error),
         Err(error) => {
             warn!(logger, "snapshot not received"; "index" => index, "sender" => %from, "error" => %error);
             refuse(write, error.to_string()).await

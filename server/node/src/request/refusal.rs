@@ -102,7 +102,7 @@ pub enum Refusal {
         /// The kind of alarm.
         kind: AlarmKind,
     },
-    /// Free disk space is below the hard limit: only deletes, sessions and compaction are accepted.
+    /// Free disk space is below the hard limit, or the log has no room.
     #[error(
         "the member's disk has {left_mib} MiB left, and --reserve-disk-bytes keeps {reserve_mib} MiB free; delete keys and compact, add space, or lower that limit. Nothing was done"
     )]

@@ -1,5 +1,8 @@
 //! Background jobs that would delay the core: writing the state to disk, and creating and installing snapshots. They
 //! run one after the other, so a snapshot is never created during a flush.
+//!
+//! A flush or an installation that finds the disk full is postponed, and other jobs pass it. The core hears nothing of it
+//! until it has succeeded, so the log keeps its entries, and the overlay keeps its limit.
 
 use super::space::Defragmenter;
 use crate::handle::Handle;
@@ -11,21 +14,29 @@ use crate::storage::records::StateMeta;
 use crate::storage::snapshot::{SnapshotReader, TransferError};
 use crate::storage::state::FlushJob;
 use crate::storage::table_damage::{TABLE_DAMAGED, catch_damage};
-use crate::storage::{BaseStore, StorageError, StorageResult};
+use crate::storage::{BaseStore, StorageError, StorageResult, io_error};
 use bytes::Bytes;
-use crossbeam::channel::{Receiver, Sender, bounded};
+use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use oarlock_base::fatal;
 use oarlock_types::Caller;
 use oarlock_types::Revision;
 use prometheus_client::metrics::histogram::Histogram;
 use slog::{Logger, info, warn};
+use std::fs;
 use std::io;
 use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 /// Time limit for a snapshot that an operator has requested, before its data is read.
 const BACKUP_TIME: Duration = Duration::from_secs(60);
+/// Least pause before a postponed job is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Further pause, as a multiple of the duration of the failed attempt.
+const RETRY_PAUSE_FACTOR: u32 = 4;
+/// Free disk space that the installation of a snapshot waits for. It cannot stop halfway, and opens a database.
+const INSTALL_BYTES: usize = 1 << 20;
 
 /// A job for the background thread.
 pub(super) enum BackgroundJob {
@@ -61,6 +72,7 @@ pub(super) struct BackgroundQueue {
     /// Requests for merges, which run beside this queue.
     pub(super) defragmenter: Defragmenter,
     snapshot_callers: SnapshotCallers,
+    waits_for_space: Arc<AtomicBool>,
 }
 
 /// Callers that wait for the next snapshot; `None` once the worker has ended.
@@ -77,6 +89,9 @@ const JOBS_MAX: usize = 1024;
 pub(super) struct BackgroundWorker {
     jobs: Receiver<BackgroundJob>,
     snapshot_callers: SnapshotCallers,
+    /// The job that waits for disk space, and the time of its next attempt.
+    postponed: Option<(BackgroundJob, Instant)>,
+    waits_for_space: Arc<AtomicBool>,
     handle: Handle,
     stores: Arc<BackgroundStores>,
     flush_seconds: Histogram,
@@ -88,7 +103,13 @@ impl BackgroundQueue {
     pub(super) fn new() -> (Self, Receiver<BackgroundJob>) {
         let (to_worker, jobs) = bounded(JOBS_MAX);
         let snapshot_callers = Arc::new(Mutex::new(Some(Vec::new())));
-        (Self { to_worker, defragmenter: Defragmenter::default(), snapshot_callers }, jobs)
+        let defragmenter = Defragmenter::default();
+        (Self { to_worker, defragmenter, snapshot_callers, waits_for_space: Arc::default() }, jobs)
+    }
+
+    /// Returns true while a job is postponed because the disk is full.
+    pub(super) fn waits_for_space(&self) -> bool {
+        self.waits_for_space.load(Relaxed)
     }
 
     /// Returns a function that runs the log's file operations on the background thread.
@@ -113,12 +134,22 @@ impl BackgroundWorker {
         logger: Logger,
     ) -> Self {
         let snapshot_callers = background.snapshot_callers.clone();
-        Self { jobs, snapshot_callers, handle, stores, flush_seconds, logger }
+        let waits_for_space = background.waits_for_space.clone();
+        Self {
+            jobs,
+            snapshot_callers,
+            postponed: None,
+            waits_for_space,
+            handle,
+            stores,
+            flush_seconds,
+            logger,
+        }
     }
 
     /// Runs jobs until it gets [`BackgroundJob::End`].
-    pub(super) fn run(self) {
-        while let Ok(job) = self.jobs.recv() {
+    pub(super) fn run(mut self) {
+        while let Some(job) = self.next_job() {
             match self.perform(job) {
                 Ok(ControlFlow::Continue(())) => {}
                 Ok(ControlFlow::Break(())) => return self.stores.base.end_long_work(),
@@ -126,27 +157,71 @@ impl BackgroundWorker {
                 Err(StorageError::DamagedTable(_)) => self.stores.base.alarm().demand_restart(),
                 Err(error) => fatal::stop(&error),
             }
+            if self.postponed.is_none() && self.waits_for_space.swap(false, Relaxed) {
+                info!(self.logger, "the disk has space again, and the state is written");
+            }
         }
     }
 
-    fn perform(&self, job: BackgroundJob) -> StorageResult<ControlFlow<()>> {
+    fn next_job(&mut self) -> Option<BackgroundJob> {
+        let Some((_, due)) = self.postponed else { return self.jobs.recv().ok() };
+        if Instant::now() < due {
+            match self.jobs.recv_deadline(due) {
+                Err(RecvTimeoutError::Timeout) => {}
+                received => return received.ok(),
+            }
+        }
+        self.postponed.take().map(|(job, _)| job)
+    }
+
+    /// Keeps a job whose attempt, begun at this time, has found the disk full.
+    fn postpone(&mut self, job: BackgroundJob, begun: Instant, error: &StorageError) {
+        assert!(self.postponed.is_none(), "the core requests one flush or installation at a time");
+        self.postponed = Some((job, Instant::now() + RETRY_PAUSE + begun.elapsed() * RETRY_PAUSE_FACTOR));
+        if !self.waits_for_space.swap(true, Relaxed) {
+            warn!(self.logger, "the disk is full, and the state is written later"; "error" => %error);
+        }
+        // A snapshot would wait for this job.
+        self.answer_snapshot_callers(&Err(error.to_string()));
+    }
+
+    fn answer_snapshot_callers(&self, result: &SnapshotResult) {
+        for caller in lock(&self.snapshot_callers).iter_mut().flat_map(std::mem::take) {
+            // The receiver is gone if the caller has given up.
+            let _ = caller.send(result.clone());
+        }
+    }
+
+    fn perform(&mut self, job: BackgroundJob) -> StorageResult<ControlFlow<()>> {
+        let begun = Instant::now();
         match job {
             BackgroundJob::End => {
                 // The member cannot exit or restart while their threads wait.
                 *lock(&self.snapshot_callers) = None;
                 return Ok(ControlFlow::Break(()));
             }
-            BackgroundJob::Flush(job) => {
-                let begun = Instant::now();
-                let done = job.run()?;
-                self.flush_seconds.observe(begun.elapsed().as_secs_f64());
-                self.handle.mailbox().put_own(CoreInput::Flushed(done));
-            }
+            BackgroundJob::Flush(flush) => match flush.attempt() {
+                Ok(done) => {
+                    self.flush_seconds.observe(begun.elapsed().as_secs_f64());
+                    self.handle.mailbox().put_own(CoreInput::Flushed(done));
+                }
+                Err(error) if error.is_full() => self.postpone(BackgroundJob::Flush(flush), begun, &error),
+                Err(error) => return Err(error),
+            },
             BackgroundJob::Checkpoint => {
                 let input = self.checkpoint();
                 self.handle.mailbox().put_own(input);
             }
             BackgroundJob::Install { index, term } => {
+                // A postponed flush belongs to the old state, and must never reach the new one.
+                self.postponed = None;
+                if let Err(error) = self.probe_install_space()
+                    && error.is_full()
+                {
+                    self.postpone(job, begun, &error);
+                    return Ok(ControlFlow::Continue(()));
+                }
+
                 info!(self.logger, "installing a snapshot"; "index" => index);
                 self.stores.install(index, term)?;
                 let base = self.stores.base.clone();
@@ -166,15 +241,20 @@ impl BackgroundWorker {
         Ok(ControlFlow::Continue(()))
     }
 
+    /// Writes and removes a file of the size that an installation needs. Not every file system reports its free space.
+    fn probe_install_space(&self) -> StorageResult<()> {
+        let path = self.stores.dir.root().join("space-probe");
+        let written = fs::write(&path, vec![0; INSTALL_BYTES]);
+        // The next probe removes what remains.
+        let _ = fs::remove_file(&path);
+        written.map_err(|error| io_error("write", &path, error))
+    }
+
     /// Creates a snapshot. If that fails, for example because the disk is full, only the requests for a snapshot fail.
     fn checkpoint(&self) -> CoreInput {
         let begun = Instant::now();
         let taken = catch_damage(|| self.stores.checkpoint()).and_then(|taken| taken);
-        for caller in lock(&self.snapshot_callers).iter_mut().flat_map(std::mem::take) {
-            let result = taken.as_ref().map(Clone::clone).map_err(ToString::to_string);
-            // The receiver is gone if the caller has given up.
-            let _ = caller.send(result);
-        }
+        self.answer_snapshot_callers(&taken.as_ref().map(Clone::clone).map_err(ToString::to_string));
         match taken {
             Ok((meta, ..)) => {
                 info!(self.logger, "took a snapshot"; "index" => meta.index,

@@ -346,7 +346,9 @@ impl MemberRuntime {
             logger.clone(),
         ));
         self.tasks.spawn(upkeep::save_members(self.handle.clone(), data_dir.clone()));
-        self.tasks.spawn(upkeep::watch_disk(self.handle.clone(), self.metrics.clone(), data_dir));
+        self.tasks.spawn(upkeep::save_peer_memory(self.inbox.memory.clone()));
+        let background = self.background.clone();
+        self.tasks.spawn(upkeep::watch_disk(self.handle.clone(), self.metrics.clone(), background, data_dir));
         self.tasks.spawn(ledger_room::close_stalled(self.handle.ledger().clone()));
         self.tasks.spawn(self.handle.clone().watch_core(Duration::from_millis(config.timing.election_ms)));
         self.tasks.spawn(upkeep::publish(self.handle.clone(), logger.clone()));

@@ -1,9 +1,10 @@
 //! Periodic tasks of a member. Like doors, they make their requests through the mailbox.
 
+use super::background::BackgroundQueue;
 use super::peer_events::MemberInbox;
 use crate::handle::Handle;
 use crate::io::CoreInput;
-use crate::lifecycle::{take_overrule_order, update_first_members};
+use crate::lifecycle::{MemoryFile, take_overrule_order, update_first_members};
 use crate::peer_memory::OverruleOrder;
 use crate::request::{MemberReply, MemberRequest, WriteRequest};
 use oarlock_base::observe::Metrics;
@@ -15,6 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 const STATUS_EVERY: Duration = Duration::from_secs(1);
+const SAVE_AGAIN_EVERY: Duration = Duration::from_secs(5);
 /// Pause between two measurements of disk space. It is so short that clients cannot fill a small disk in between.
 const DISK_EVERY: Duration = Duration::from_millis(200);
 /// Pause between two checks whether a leader is known. It is short because the list of members contains no client
@@ -85,12 +87,29 @@ pub(super) async fn save_members(handle: Handle, data_dir: PathBuf) {
     }
 }
 
+/// Makes up for a failure to save what this member knows of the others, as on a full disk.
+pub(super) async fn save_peer_memory(memory: Arc<MemoryFile>) {
+    loop {
+        tokio::time::sleep(SAVE_AGAIN_EVERY).await;
+        let memory = memory.clone();
+        // The first failure is in the log.
+        drop(tokio::task::spawn_blocking(move || memory.save()).await);
+    }
+}
+
 /// Reports the free disk space to the core.
-pub(super) async fn watch_disk(handle: Handle, metrics: Metrics, data_dir: PathBuf) {
+pub(super) async fn watch_disk(
+    handle: Handle,
+    metrics: Metrics,
+    background: BackgroundQueue,
+    data_dir: PathBuf,
+) {
     loop {
         // If a file system does not report its free space, assume that there is some. Writes fail when it is full.
         if let Ok(left) = fs4::available_space(&data_dir) {
             metrics.disk_left.store(left, Relaxed);
+            // A disk with free bytes may still be full, for example if it has no inodes left.
+            let left = if background.waits_for_space() { 0 } else { left };
             handle.mailbox().put_own(CoreInput::DiskSpace { left });
         }
         tokio::time::sleep(DISK_EVERY).await;

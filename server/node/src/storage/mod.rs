@@ -10,8 +10,9 @@
 //! large batches. The state machine reads it as its [`View`](oarlock_state::View).
 //!
 //! **Failure model.** An `Err` from anything here means that the member cannot keep its promises and must stop.
-//! Nothing is retried or guessed. There are two exceptions: a torn write at the end of the log, which was never
-//! acknowledged, and a [damaged table](table_damage), which another member can replace.
+//! Nothing is retried or guessed. There are three exceptions: a torn write at the end of the log, which was never
+//! acknowledged; a [damaged table](table_damage), which another member can replace; and a [full
+//! disk](StorageError::is_full) outside of the log. The log [reserves](LogStore::reserve) its space before it writes.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, HardState};
@@ -141,6 +142,17 @@ fn damaged(path: &Path, offset: u64, what: impl Into<String>) -> StorageError {
     StorageError::Damaged { path: path.to_path_buf(), offset, what: what.into(), advice: REPLACE_MEMBER }
 }
 
+/// The disk space that a log has secured for further entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogRoom {
+    /// At least half a segment, as always on a disk with free space.
+    Ample,
+    /// Less than that, because the disk had no space for the next segment.
+    Scarce,
+    /// Entries were refused, and the log has not got another segment since.
+    Exhausted,
+}
+
 /// The Raft log and hard state.
 ///
 /// Indexes are contiguous from `first_index()` to `last_index()`. Of the entry before the first one, only index and
@@ -170,6 +182,20 @@ pub trait LogStore: Send {
     /// Writes entries and the hard state. The entries replace everything from the first one's index on. The next sync
     /// makes all of it durable.
     fn append(&mut self, entries: &[Entry], hard_state: Option<&HardState>) -> StorageResult<()>;
+    /// Secures the disk space for the next [`append`](Self::append), whose entries have these bytes of data and context.
+    /// Returns false if the disk is full. Some space always remains for hard states and empty entries.
+    fn reserve(&mut self, _entry_bytes: &mut dyn Iterator<Item = usize>) -> bool {
+        true
+    }
+    /// Secures the disk space for another segment, which a [`reset`](Self::reset) needs, too. Returns false if the disk
+    /// is full.
+    fn reserve_segment(&mut self) -> bool {
+        true
+    }
+    /// The space that is secured.
+    fn room(&self) -> LogRoom {
+        LogRoom::Ample
+    }
     /// Returns work that makes everything appended so far durable, for a thread that may wait for the disk. Only one
     /// sync may run at a time. After a success, [`end_sync`](Self::end_sync) must be called; after a failure, the log
     /// must not be used any more.

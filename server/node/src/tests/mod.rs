@@ -5,6 +5,7 @@ mod careless_clients;
 mod cluster;
 mod failover;
 mod freshness;
+mod full_disks;
 mod halts;
 mod heavy;
 mod reads;

@@ -1,6 +1,6 @@
 //! A log in memory that outlives its replica, and loses unsynced entries in a power failure.
 
-use crate::storage::{LogStore, StorageError, StorageResult, SyncWork};
+use crate::storage::{LogRoom, LogStore, StorageError, StorageResult, SyncWork};
 use raft::eraftpb::{Entry, HardState};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -17,6 +17,8 @@ struct LogContents {
     synced: (Vec<Entry>, HardState),
     syncs: u64,
     is_broken: bool,
+    is_disk_full: bool,
+    is_exhausted: bool,
 }
 
 impl MemoryLog {
@@ -34,6 +36,11 @@ impl MemoryLog {
     /// Makes every later write fail.
     pub(crate) fn break_down(&self) {
         self.lock().is_broken = true;
+    }
+
+    /// Sets whether the log has room only for hard states and empty entries.
+    pub(crate) fn set_disk_full(&self, is_full: bool) {
+        self.lock().is_disk_full = is_full;
     }
 
     /// Number of syncs so far.
@@ -109,6 +116,10 @@ impl LogStore for MemoryLog {
     fn append(&mut self, entries: &[Entry], hard_state: Option<&HardState>) -> StorageResult<()> {
         let mut contents = self.lock();
         contents.check()?;
+        assert!(
+            !contents.is_disk_full || entries.iter().all(|entry| entry.data.is_empty()),
+            "the disk is full"
+        );
         if let Some(first) = entries.first() {
             assert!(
                 contents.base.0 < first.index && first.index <= contents.last() + 1,
@@ -121,6 +132,20 @@ impl LogStore for MemoryLog {
             contents.hard_state = hard_state.clone();
         }
         Ok(())
+    }
+
+    fn reserve(&mut self, _entry_bytes: &mut dyn Iterator<Item = usize>) -> bool {
+        self.reserve_segment()
+    }
+
+    fn reserve_segment(&mut self) -> bool {
+        let mut contents = self.lock();
+        contents.is_exhausted = contents.is_disk_full;
+        !contents.is_exhausted
+    }
+
+    fn room(&self) -> LogRoom {
+        if self.lock().is_exhausted { LogRoom::Exhausted } else { LogRoom::Ample }
     }
 
     /// Copies the contents when the returned function runs, so entries appended before that may survive, as on a real

@@ -17,6 +17,7 @@ impl RaftDriver {
         if self.leads() && !self.is_installing() {
             self.hand_over_if_sync_hangs(now);
             self.hand_over_if_state_waits(now);
+            self.hand_over_if_log_is_exhausted();
         }
     }
 

@@ -17,7 +17,8 @@
 //!   waits for them. Until then, the new segment has the name of a spare file, and a crash loses its records.
 //! * The first error closes the log for good: after a failed sync, the contents of the disk are unknown.
 //!
-//! Modules in reading order: `record`, `segment`, `deferred`, `spares`, `entry_index`, `recovery`, `writer`, this one.
+//! Modules in reading order: `record`, `segment`, `deferred`, `spares`, `entry_index`, `recovery`, `writer`, `room`, this
+//! one.
 
 mod deferred;
 mod entry_index;
@@ -25,6 +26,7 @@ mod entry_index;
 pub mod fuzzing;
 mod record;
 mod recovery;
+mod room;
 mod segment;
 mod spares;
 #[cfg(test)]
@@ -37,9 +39,9 @@ use self::deferred::{DeferredStep, DeferredSteps};
 use self::entry_index::{EntryIndex, EntryLocation, entry_bytes};
 use self::record::LogRecordKind;
 use self::segment::Segment;
-use self::spares::SpareFiles;
+use self::spares::{FileCreation, SpareFiles};
 use super::disk::{Disk, RealDisk};
-use super::{LogStore, StorageError, StorageResult, SyncWork, damaged, io_error};
+use super::{LogRoom, LogStore, StorageError, StorageResult, SyncWork, damaged, io_error};
 use raft::eraftpb::{Entry, HardState};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -86,6 +88,8 @@ pub struct SegmentedLog {
     deferred: DeferredSteps,
     /// The step that gives the last segment its name.
     naming: Option<DeferredStep>,
+    /// See [`LogRoom::Exhausted`].
+    is_exhausted: bool,
     /// An operation has failed.
     failed: bool,
 }
@@ -118,6 +122,7 @@ impl SegmentedLog {
             buffer: Vec::new(),
             deferred: DeferredSteps::default(),
             naming: None,
+            is_exhausted: false,
             failed: false,
         };
         for path in &recovered.obsolete {
@@ -263,6 +268,28 @@ impl LogStore for SegmentedLog {
             );
         }
         self.guarded(|log| log.write_batch(entries, hard_state))
+    }
+
+    fn reserve(&mut self, entry_bytes: &mut dyn Iterator<Item = usize>) -> bool {
+        let has_room = self.reserve_files(entry_bytes);
+        self.is_exhausted |= !has_room;
+        has_room
+    }
+
+    fn reserve_segment(&mut self) -> bool {
+        let has_room = self.spares.reserve_usual(&*self.disk, 1, FileCreation::Allowed);
+        self.is_exhausted &= !has_room;
+        has_room
+    }
+
+    fn room(&self) -> LogRoom {
+        if self.is_exhausted {
+            LogRoom::Exhausted
+        } else if self.bytes_left() + self.spares.size_bytes() < self.options.segment_bytes / 2 {
+            LogRoom::Scarce
+        } else {
+            LogRoom::Ample
+        }
     }
 
     fn begin_sync(&mut self) -> SyncWork {

@@ -80,7 +80,12 @@ fn padded(payload_bytes: usize) -> usize {
 
 /// Size of the record for `entry`.
 pub(super) fn entry_record_bytes(entry: &Entry) -> usize {
-    padded(CONTEXT_LENGTH_BYTES + entry.context.len() + entry.data.len())
+    record_bytes_for(entry.context.len() + entry.data.len())
+}
+
+/// Size of the record for an entry with these bytes of context and data.
+pub(super) fn record_bytes_for(entry_bytes: usize) -> usize {
+    padded(CONTEXT_LENGTH_BYTES + entry_bytes)
 }
 
 /// Size of the record for a hard state.

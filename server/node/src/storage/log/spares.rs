@@ -24,6 +24,8 @@ pub(super) struct SpareFiles {
     dir: PathBuf,
     segment_bytes: u64,
     ready: Vec<PathBuf>,
+    /// Files for records that are larger than a usual segment, with their sizes.
+    large: Vec<(PathBuf, u64)>,
     /// Obsolete segments, each with the step after which it is a spare file with this path.
     recycled: Vec<(PathBuf, DeferredStep)>,
     pending: Option<PendingSpare>,
@@ -35,6 +37,13 @@ struct PendingSpare {
     path: PathBuf,
     /// The result, once the file is complete or has failed. Dropping this field cancels the creation.
     made: Arc<OnceLock<bool>>,
+}
+
+/// Whether a reservation may create the files that it lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FileCreation {
+    Allowed,
+    Forbidden,
 }
 
 impl SpareFiles {
@@ -49,6 +58,7 @@ impl SpareFiles {
             dir: dir.to_path_buf(),
             segment_bytes,
             ready: Vec::new(),
+            large: Vec::new(),
             recycled: Vec::new(),
             pending: None,
             last_number: 0,
@@ -77,17 +87,75 @@ impl SpareFiles {
         bytes: u64,
     ) -> StorageResult<(PathBuf, Box<dyn DiskFile>)> {
         self.take_finished();
-        if bytes == self.segment_bytes
-            && let Some(path) = self.ready.pop()
-        {
-            let file = disk.open(&path).map_err(|error| io_error("open", &path, error))?;
-            return Ok((path, file));
-        }
         // A spare file that could not be created is tried again for the next segment.
-        self.pending.take_if(|coming| coming.made.get().is_some());
+        self.pending.take_if(|coming| coming.made.get() == Some(&false));
+
+        let prepared = if bytes == self.segment_bytes {
+            self.ready.pop()
+        } else {
+            let position = self.large.iter().position(|(_, size)| *size == bytes);
+            position.map(|position| self.large.swap_remove(position).0)
+        };
+        let Some(path) = prepared else { return self.allocate(disk, bytes) };
+        let file = disk.open(&path).map_err(|error| io_error("open", &path, error))?;
+        Ok((path, file))
+    }
+
+    /// Makes sure that `count` files of the usual size are ready. Returns false if the disk has no space for them.
+    pub(super) fn reserve_usual(&mut self, disk: &dyn Disk, count: usize, creation: FileCreation) -> bool {
+        self.take_finished();
+        while self.ready.len() < count {
+            if creation == FileCreation::Forbidden {
+                return false;
+            }
+            match self.allocate(disk, self.segment_bytes) {
+                Ok((path, _)) => self.ready.push(path),
+                // After any other error, the write itself fails, and stops the member.
+                Err(error) => return !error.is_full(),
+            }
+        }
+        true
+    }
+
+    /// Like [`reserve_usual`](Self::reserve_usual), for larger files of these sizes. Removes all other large files,
+    /// whose entries were not appended after all.
+    pub(super) fn reserve_large(
+        &mut self,
+        disk: &dyn Disk,
+        mut sizes: Vec<u64>,
+        creation: FileCreation,
+    ) -> bool {
+        for (path, bytes) in std::mem::take(&mut self.large) {
+            if let Some(position) = sizes.iter().position(|size| *size == bytes) {
+                sizes.swap_remove(position);
+                self.large.push((path, bytes));
+            } else {
+                // The next start removes what remains.
+                let _ = disk.remove(&path);
+            }
+        }
+
+        for bytes in sizes {
+            if creation == FileCreation::Forbidden {
+                return false;
+            }
+            match self.allocate(disk, bytes) {
+                Ok((path, _)) => self.large.push((path, bytes)),
+                Err(error) => return !error.is_full(),
+            }
+        }
+        true
+    }
+
+    /// Creates a file with reserved but unwritten blocks.
+    fn allocate(&mut self, disk: &dyn Disk, bytes: u64) -> StorageResult<(PathBuf, Box<dyn DiskFile>)> {
         let path = self.next_path();
         let mut file = disk.create(&path).map_err(|error| io_error("create", &path, error))?;
-        file.set_len(bytes).map_err(|error| io_error("reserve space for", &path, error))?;
+        if let Err(error) = file.set_len(bytes) {
+            // The file may occupy the last free space. If it cannot be removed now, the next start does it.
+            let _ = disk.remove(&path);
+            return Err(io_error("reserve space for", &path, error));
+        }
         Ok((path, file))
     }
 

@@ -41,8 +41,7 @@ impl SegmentedLog {
             base: self.base,
             hard_state: self.hard_state.clone(),
         };
-        let least = SEGMENT_HEADER_BYTES + record_bytes + EMPTY_RECORD_BYTES;
-        let bytes = self.options.segment_bytes.max(least as u64);
+        let bytes = self.segment_bytes_for(record_bytes as u64);
         let (spare, file) = self.spares.take(&*self.disk, bytes)?;
         let mut segment = Segment::new(spare, file, &head)?;
         let mut first_bytes = head.encode().to_vec();
@@ -72,9 +71,7 @@ impl SegmentedLog {
 
     /// Begins a new segment if a record of `record_bytes` and an end record do not fit into the current one.
     fn make_room(&mut self, record_bytes: usize) -> StorageResult<()> {
-        let needed = self.end + (self.buffer.len() + record_bytes + EMPTY_RECORD_BYTES) as u64;
-        let capacity = active(&mut self.segments).capacity;
-        if needed > capacity { self.roll(record_bytes) } else { Ok(()) }
+        if record_bytes as u64 > self.bytes_left() { self.roll(record_bytes) } else { Ok(()) }
     }
 
     /// Writes the buffered records. `is_end` is false if the segment's end record is among them.

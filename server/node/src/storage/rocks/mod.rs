@@ -3,7 +3,8 @@
 //! * Each batch is written as [`tables`], which the database ingests in one atomic step. There is no memtable and no
 //!   write-ahead log: the Raft log has the same purpose, and entries that were not written are replayed from there.
 //! * A large value is stored only in its event, to which its key has [a link](value_links).
-//! * After an error in the background, RocksDB refuses all writes, so the next flush reports it.
+//! * After an error in the background, RocksDB refuses all writes, so the next flush reports it. After a full disk,
+//!   it resumes by itself.
 
 mod bulk_load;
 mod garbage;
@@ -56,6 +57,8 @@ const FIRST_LEVEL_BYTES: u64 = 64 << 20;
 const LEVEL_GROWTH: u32 = 10;
 /// Number of tables in the first level that starts a compaction. A batch adds two.
 const LEVEL_ZERO_TABLES: i32 = 16;
+/// Size of the unused memtables. After a full disk, RocksDB resumes only when the largest of them would fit.
+const MEMTABLE_BYTES: usize = 1 << 20;
 /// Number of RocksDB's own log files (its info log) to keep.
 const INFO_LOGS: usize = 4;
 const INFO_LOG_BYTES: usize = 4 << 20;
@@ -138,10 +141,12 @@ impl RocksBase {
         let cache = cache(options.cache_bytes);
         let mut family = family_options(&cache, TableIndex::Whole);
         adjust_family(&mut family);
-        let families = [
-            ColumnFamilyDescriptor::new("default", Options::default()),
-            ColumnFamilyDescriptor::new(STATE, family),
-        ];
+        family.set_write_buffer_size(MEMTABLE_BYTES);
+        let mut unused = Options::default();
+        unused.set_write_buffer_size(MEMTABLE_BYTES);
+
+        let families =
+            [ColumnFamilyDescriptor::new("default", unused), ColumnFamilyDescriptor::new(STATE, family)];
         let db = DB::open_cf_descriptors(all, path, families).map_err(|error| state_error(path, &error))?;
         Ok(Self {
             db,

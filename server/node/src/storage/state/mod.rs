@@ -47,7 +47,7 @@ const COUNT_INDEX_KEY: &[u8] = b"\0counts";
 pub(super) const FIRST_KEY: &[u8] = &[1];
 /// Upper bound of the state's keys, exclusive.
 pub(super) const END_KEY: &[u8] = &[0xff];
-/// Time for which a flush waits for free disk space. Merging tables temporarily needs as much space again as the
+/// Time for which [`FlushJob::run`] waits for free disk space. Merging tables temporarily needs as much space again as the
 /// tables have.
 const DISK_FULL_TIMEOUT: Duration = Duration::from_secs(10);
 const DISK_FULL_PAUSE: Duration = Duration::from_millis(50);
@@ -133,31 +133,36 @@ impl std::fmt::Debug for FlushJob {
 }
 
 impl FlushJob {
-    /// Writes the overlay and its applied index in one batch, and waits until it is durable.
+    /// Like [`attempt`](Self::attempt), but waits some seconds for free disk space.
     ///
     /// # Errors
-    /// Errors of the base. The member must stop.
+    /// Errors of the base.
     pub fn run(self) -> StorageResult<FlushDone> {
         let begun = Instant::now();
         loop {
-            match self.write() {
+            match self.attempt() {
                 Err(error) if error.is_full() && begun.elapsed() < DISK_FULL_TIMEOUT => {
                     thread::sleep(DISK_FULL_PAUSE)
                 }
-                Ok(()) => return Ok(FlushDone { applied: self.applied }),
-                Err(error) => return Err(error),
+                result => return result,
             }
         }
     }
 
-    fn write(&self) -> StorageResult<()> {
+    /// Writes the overlay and its applied index in one batch, and waits until it is durable.
+    ///
+    /// # Errors
+    /// Errors of the base. If the disk is [full](StorageError::is_full), the call may be repeated. Otherwise the member
+    /// must stop.
+    pub fn attempt(&self) -> StorageResult<FlushDone> {
         let applied = Bytes::copy_from_slice(&self.applied.to_be_bytes());
         let index = std::iter::once((Bytes::from_static(APPLIED_KEY), Some(applied)));
         if oarlock_state::planted("index_before_data") {
             self.base.write(&mut index.clone())?;
         }
         let counts = self.count_index.clone().map(|saved| (Bytes::from_static(COUNT_INDEX_KEY), Some(saved)));
-        self.base.write(&mut index.chain(counts).chain(self.overlay.changes()))
+        self.base.write(&mut index.chain(counts).chain(self.overlay.changes()))?;
+        Ok(FlushDone { applied: self.applied })
     }
 
     /// Makes the flush store the index that counts keys, too.
@@ -293,8 +298,12 @@ impl StateStore {
 
     /// Returns whether writers must wait for the running flush, because the overlays are too large.
     pub fn is_overfull(&self) -> bool {
-        let limit = self.options.freeze_bytes;
-        self.flushing && self.active.bytes() >= limit && self.overlay_bytes() >= OVERFULL_THRESHOLDS * limit
+        self.is_flush_late() && self.overlay_bytes() >= OVERFULL_THRESHOLDS * self.options.freeze_bytes
+    }
+
+    /// Returns whether a flush is still running although the active overlay is large enough for the next one.
+    pub fn is_flush_late(&self) -> bool {
+        self.flushing && self.active.bytes() >= self.options.freeze_bytes
     }
 
     /// Size of the events on disk and in memory, in bytes. They contain each current and each retained value once.

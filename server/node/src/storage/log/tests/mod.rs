@@ -61,6 +61,36 @@ fn a_new_log_is_empty_and_a_bootstrapped_one_has_its_base() {
 }
 
 #[test]
+fn what_is_reserved_can_be_appended_to_a_full_disk() {
+    for seed in 1..200 {
+        let mut chance = TestRandom(seed);
+        let disk = FaultDisk::default();
+        let mut log = open(&disk);
+        disk.limit_space(chance.below(8_000));
+
+        // Some entries are larger than a segment.
+        let mut entries = Vec::new();
+        loop {
+            let index = log.last_index() + 1 + entries.len() as u64;
+            entries.push(Entry { data: vec![1; chance.below(1_200) as usize], ..entry(index, 1) });
+            if !log.reserve(&mut entries.iter().map(|entry| entry.data.len() + entry.context.len())) {
+                break;
+            }
+            if chance.below(2) == 0 {
+                keep(&mut log, &std::mem::take(&mut entries), None).expect("the space is reserved");
+            }
+        }
+        assert_eq!(log.room(), LogRoom::Exhausted);
+        keep(&mut log, &[], Some(&state(2, 1, 0))).expect("a vote has room");
+
+        disk.limit_space(u64::MAX);
+        assert!(log.reserve_segment());
+        assert_eq!(log.room(), LogRoom::Ample);
+        assert_eq!(open(&disk).last_index(), log.last_index());
+    }
+}
+
+#[test]
 fn entries_survive_reopening_over_many_segments() {
     let disk = FaultDisk::default();
     let mut log = open(&disk);
