@@ -13,7 +13,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse};
 use oarlock_base::net::connection_limit::{ConnectionPlace, ConnectionPurpose};
 use oarlock_base::net::{NetStream, WriteHalf, remote};
-use oarlock_node::handle::{Conn, ReplySink, StreamPurpose};
+use oarlock_node::handle::{Conn, OutOfService, ReplySink, StreamPurpose};
 use oarlock_node::request::{Refusal, RequestResult, WatchFrame, reply_bytes};
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::{Caller, Rejection, SessionId};
@@ -282,9 +282,20 @@ impl<'p> ConnectionTask<'p> {
                 () = &mut alarm => self.release_buffers(&mut input),
                 () = &mut must_stop, if !is_stopping => {
                     is_stopping = true;
-                    self.connection.stop();
+                    self.stop();
                 }
             }
+        }
+    }
+
+    /// Ends the connection once the submitted requests are answered; at once if the member is not current, because they
+    /// would hold the client here until they time out.
+    fn stop(&mut self) {
+        if self.port.setup.handle.freshness().keeps_sessions() {
+            self.connection.stop();
+        } else {
+            let reason = OutOfService::Behind.to_string();
+            self.connection.close(ConnectionEnd::Refused(Refusal::NotProposed { reason }));
         }
     }
 
