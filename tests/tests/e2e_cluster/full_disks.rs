@@ -149,6 +149,7 @@ async fn locks_outlast_disks_that_another_program_fills() {
 
     let seconds =
         std::env::var("OARLOCK_FULL_DISK_SECONDS").map_or(0, |text| text.parse().expect("a number"));
+    // Not a timeout: it is the least time for which the disks stay full.
     let end = Instant::now() + Duration::from_secs(seconds);
     loop {
         for (member, disk) in cluster.members.iter().zip(&disks) {
