@@ -10,12 +10,12 @@ use crate::sim::queue::{MS, Time};
 use crate::sim::world::{ProcessId, SimEvent, World};
 use bytes::{Bytes, BytesMut};
 use oarlock_base::config::ZooKeeperSettings;
-use oarlock_node::handle::StreamPurpose;
+use oarlock_node::handle::{OutOfService, StreamPurpose};
 use oarlock_node::io::{CoreInput, CoreOutput};
 use oarlock_node::request::{MemberReply, MemberRequest, Origin, Refusal, TaggedRequest};
 use oarlock_types::command::ReplyBody;
 use oarlock_types::{Caller, CommandReply};
-use oarlock_zookeeper::connection::{ConnectionStart, ZooKeeperClientConnection};
+use oarlock_zookeeper::connection::{ConnectionEnd, ConnectionStart, ZooKeeperClientConnection};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -166,7 +166,8 @@ impl World {
             if !socket.is_stopping && self.ends_sockets(socket.process.node) {
                 self.stats.count("doors: sockets ended");
                 socket.is_stopping = true;
-                socket.connection.stop();
+                let reason = OutOfService::Behind.to_string();
+                socket.connection.close(ConnectionEnd::Refused(Refusal::NotProposed { reason }));
             }
             self.exchange(conn, &mut socket, now_us);
             let output = socket.connection.take_output(now_us);
