@@ -4,7 +4,7 @@ use bytes::Bytes;
 use oarlock_proto::v1::{self, claim_state, shard_state};
 use oarlock_proto::v1::{locks_client::LocksClient, pools_client::PoolsClient};
 use oarlock_proto::v1::{sessions_client::SessionsClient, watch_client::WatchClient};
-use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, PATIENCE, eventually, stays_pending};
+use oarlock_test_cluster::{Cluster, PATIENCE, eventually, stays_pending};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
@@ -152,7 +152,7 @@ async fn until_silent<T>(stream: &mut Streaming<T>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long"]
 async fn heartbeats_come_only_while_the_member_reaches_a_majority() {
-    let cluster = Cluster::start(3, &[DEFAULT_ELECTIONS]).await;
+    let cluster = Cluster::start(3, &[]).await;
     let session = RawSession::open(&cluster).await;
     let mut claims = session.follow_claims().await;
     let mut shards = session.follow_shards("nobody").await;

@@ -19,7 +19,12 @@ use oarlock_node::handle::{Handle, OutOfService, StreamPurpose};
 use oarlock_node::request::Refusal;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tonic::Status;
+
+/// Time for which a member without a leader serves a new watch. Its client can read history, and find out that no member
+/// has a majority.
+const LEADERLESS_WATCH: Duration = Duration::from_secs(1);
 
 /// Adds the middleware to these routes.
 pub fn end_when_out_of_service(routes: Router, handle: &Handle) -> Router {
@@ -50,7 +55,12 @@ async fn serve(State(handle): State<Handle>, request: Request, next: Next) -> Re
     };
     let leader_lost = leader::wait_until_lost(&handle, request.headers());
     let out_of_service = handle.wait_until_out_of_service(purpose);
+    let has_grace = purpose == StreamPurpose::Watch && handle.freshness().lacks_leader();
     let mut end = Box::pin(async move {
+        if has_grace {
+            tokio::time::sleep(LEADERLESS_WATCH).await;
+        }
+
         // Clients of etcd know the first error by its text.
         tokio::select! {
             biased;
