@@ -1,4 +1,4 @@
-//! Whether the member learns what happens in the cluster. The core judges that by the rule in `driver/marks`, and a
+//! Freshness of the member's view of the cluster. The core judges it by the rule in `driver/marks`, and a
 //! task beside the doors judges a core that is blocked.
 
 use super::{Handle, OutOfService};
@@ -15,7 +15,7 @@ pub fn mark_lifetime_us(election_us: u64) -> u64 {
     (3 * election_us).max(3_000_000)
 }
 
-/// How well a member knows what happens in the cluster.
+/// Degree to which a member knows what happens in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MemberFreshness {
     /// The member has applied what a majority had applied a few seconds ago.

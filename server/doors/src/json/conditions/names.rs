@@ -44,7 +44,7 @@ pub(super) enum NameScope {
     InComparison,
 }
 
-/// What the sender of a field wants.
+/// Kind of condition that the sender of a field intends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ConditionKind {
     /// A fencing token must be current.

@@ -16,7 +16,7 @@ struct WaitingMarkRequest {
     round: u64,
 }
 
-/// What a leader needs to find the mark. Times are microseconds on the monotonic clock.
+/// Reports and requests from which a leader finds the mark. Times are microseconds on the monotonic clock.
 #[derive(Debug)]
 pub(super) struct LeaderMark {
     election_us: u64,

@@ -39,7 +39,7 @@ struct PendingSpare {
     made: Arc<OnceLock<bool>>,
 }
 
-/// Whether a reservation may create the files that it lacks.
+/// Permission of a reservation to create the files that it lacks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FileCreation {
     Allowed,
