@@ -5,8 +5,8 @@ use crate::audit::PendingRecord;
 use crate::mailbox::BundleLoad;
 use crate::mailbox::tenants::Tenant;
 use crate::request::{
-    MemberRequest, Origin, Refusal, RequestResult, SINGLE_CALLS, SOCKET_SHIFT, TaggedRequest, WatchFrame,
-    reply_bytes,
+    Consistency, MemberRequest, Origin, Refusal, RequestResult, SINGLE_CALLS, SOCKET_SHIFT, TaggedRequest,
+    WatchFrame, reply_bytes,
 };
 use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse};
 use oarlock_base::net::remote;
@@ -80,7 +80,14 @@ impl Handle {
         let (sender, receiver) = oneshot::channel();
         let account = remote::account();
         note_user(&account, caller);
-        let tag = self.shared.calls.insert(PendingCall { sender, account, record });
+        let needs_current = *caller != Caller::Server
+            && matches!(
+                request,
+                MemberRequest::Read { consistency: Consistency::Linearizable, .. }
+                    | MemberRequest::KeepAlive { .. }
+                    | MemberRequest::RenewLease { .. }
+            );
+        let tag = self.shared.calls.insert(PendingCall { sender, account, record, needs_current });
         let request = TaggedRequest::new(tag, request);
         let tenant =
             Tenant { caller, from: remote::address(), client: Origin { conn: SINGLE_CALLS, tag }.client() };
@@ -111,6 +118,24 @@ struct PendingCall {
     account: ClientAccount,
     /// Unfinished record for the audit log, if the call is recorded.
     record: Option<PendingRecord>,
+    /// The call is a client's linearizable read or keep-alive, which only a current member can answer.
+    needs_current: bool,
+}
+
+impl PendingCall {
+    /// Creates a call that is not recorded, and waits for the core's reply in any case.
+    fn of(sender: oneshot::Sender<(RequestResult, Charge)>, account: ClientAccount) -> Self {
+        Self { sender, account, record: None, needs_current: false }
+    }
+
+    fn finish(self, result: RequestResult) {
+        if let Some(record) = self.record {
+            record.finish(&result);
+        }
+        let charge = self.account.charge(MemoryUse::Responses, reply_bytes(&result));
+        // The receiver is gone if the caller has given up.
+        let _ = self.sender.send((result, charge));
+    }
 }
 
 #[derive(Default)]
@@ -159,6 +184,23 @@ impl PendingCalls {
         }
     }
 
+    /// Refuses the calls that only a current member can answer, wherever in the core they wait.
+    pub(super) fn refuse_those_that_need_current(&self, refusal: &Refusal) {
+        // Each slot stays taken until the core has replied, so that its late reply cannot reach another call.
+        let mut refused = Vec::new();
+        for (_, call) in self.lock().slots.iter_mut().flatten() {
+            if std::mem::take(&mut call.needs_current) {
+                let (closed, _) = oneshot::channel();
+                let cancelled = PendingCall::of(closed, call.account.clone());
+                refused.push(std::mem::replace(call, cancelled));
+            }
+        }
+
+        for call in refused {
+            call.finish(Err(refusal.clone()));
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, CallSlots> {
         self.slots.lock().expect("no code panics while it holds the calls")
     }
@@ -166,13 +208,8 @@ impl PendingCalls {
 
 impl ReplySink for PendingCalls {
     fn reply(&self, tag: u64, result: RequestResult) {
-        if let Some(PendingCall { sender, account, record }) = self.remove(tag) {
-            if let Some(record) = record {
-                record.finish(&result);
-            }
-            let charge = account.charge(MemoryUse::Responses, reply_bytes(&result));
-            // The receiver is gone if the caller has given up.
-            let _ = sender.send((result, charge));
+        if let Some(call) = self.remove(tag) {
+            call.finish(result);
         }
     }
 
@@ -198,11 +235,11 @@ mod tests {
     fn a_slot_is_used_again_under_another_tag() {
         let calls = PendingCalls::default();
         let (sender, mut got) = oneshot::channel();
-        let tag = calls.insert(PendingCall { sender, account: ClientAccount::default(), record: None });
+        let tag = calls.insert(PendingCall::of(sender, ClientAccount::default()));
         calls.reply(tag, Ok(MemberReply::Done));
         assert_eq!(got.try_recv().expect("replied").0, Ok(MemberReply::Done));
         let (sender, mut other) = oneshot::channel();
-        let again = calls.insert(PendingCall { sender, account: ClientAccount::default(), record: None });
+        let again = calls.insert(PendingCall::of(sender, ClientAccount::default()));
         assert_eq!(slot_of(again), slot_of(tag));
         calls.reply(tag, Ok(MemberReply::Done)); // a late repetition has no effect
         assert!(other.try_recv().is_err());

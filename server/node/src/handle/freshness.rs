@@ -38,6 +38,15 @@ impl MemberFreshness {
         matches!(self, Self::Current | Self::Leaderless)
     }
 
+    /// Returns the refusal for clients that must go to another member; `None` if this one keeps them.
+    pub(crate) fn refusal(self) -> Option<Refusal> {
+        match self {
+            Self::Current | Self::Leaderless => None,
+            Self::SiteCutOff | Self::CutOff => Some(Refusal::NoLeader),
+            Self::Behind => Some(Refusal::NotProposed { reason: OutOfService::Behind.to_string() }),
+        }
+    }
+
     /// Returns true if the member has heard of no leader for several election timeouts.
     pub fn lacks_leader(self) -> bool {
         matches!(self, Self::Leaderless | Self::SiteCutOff | Self::CutOff)
@@ -81,10 +90,21 @@ impl Handle {
 
     /// Publishes the core's judgement. Must be called at each tick, to show that the core runs.
     pub(crate) fn publish_freshness(&self, freshness: MemberFreshness) {
-        self.shared.freshness.send_if_modified(|published| {
+        let has_changed = self.shared.freshness.send_if_modified(|published| {
             self.shared.silent_steps.store(0, Relaxed);
             std::mem::replace(published, freshness) != freshness
         });
+        if has_changed {
+            self.refuse_waiting_calls(freshness);
+        }
+    }
+
+    /// Refuses the reads and keep-alives that wait when the member ceases to be current. Their clients can ask another
+    /// member at once, instead of after a timeout, which a blocked core would not even notice.
+    fn refuse_waiting_calls(&self, freshness: MemberFreshness) {
+        if let Some(refusal) = freshness.refusal() {
+            self.shared.calls.refuse_those_that_need_current(&refusal);
+        }
     }
 
     /// Makes the member count as behind while its core is blocked for longer than a mark lasts. Runs for ever.
@@ -99,13 +119,16 @@ impl Handle {
             }
 
             // The count is read under the channel's lock, so that this never replaces a newer judgement of the core.
-            self.shared.freshness.send_if_modified(|published| {
+            let has_become_blocked = self.shared.freshness.send_if_modified(|published| {
                 let is_blocked = self.shared.silent_steps.fetch_add(1, Relaxed) == SILENT_STEPS_MAX;
                 if is_blocked {
                     *published = MemberFreshness::Behind;
                 }
                 is_blocked
             });
+            if has_become_blocked {
+                self.refuse_waiting_calls(MemberFreshness::Behind);
+            }
         }
     }
 }
@@ -116,8 +139,9 @@ mod tests {
     use crate::cluster_view::ClusterView;
     use crate::handle::LocalMember;
     use crate::mailbox::MailboxLimits;
-    use crate::request::MemberRequest;
-    use oarlock_types::ReleaseLevel;
+    use crate::request::{Consistency, MemberRequest};
+    use futures::FutureExt;
+    use oarlock_types::{Query, ReleaseLevel, SessionId};
     use std::sync::Arc;
     use tokio::time::{advance, sleep};
 
@@ -142,6 +166,30 @@ mod tests {
             assert!(matches!(handle.call(MemberRequest::Status).await, Err(Refusal::NotProposed { .. })));
             handle.publish_freshness(MemberFreshness::Current);
             assert_eq!(handle.check_core_runs(&Caller::Anonymous), Ok(()));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_reads_are_refused_when_the_member_ceases_to_be_current() {
+        for judgement in [None, Some(MemberFreshness::Behind), Some(MemberFreshness::CutOff)] {
+            let handle = watched(ReleaseLevel::KNOWN);
+            let read = |caller, consistency| {
+                let query = Query::Sessions { after: SessionId(0), limit: 1 };
+                Box::pin(handle.call_as(&caller, MemberRequest::Read { query, consistency, timeout_ms: 0 }))
+            };
+            let mut linearizable = read(Caller::Anonymous, Consistency::Linearizable);
+            let stale = read(Caller::Anonymous, Consistency::Serializable);
+            let own = read(Caller::Server, Consistency::Linearizable);
+            handle.publish_freshness(MemberFreshness::Leaderless);
+            assert_eq!((&mut linearizable).now_or_never(), None);
+
+            match judgement {
+                Some(freshness) => handle.publish_freshness(freshness),
+                None => sleep(4 * SECOND).await,
+            }
+            assert_eq!(linearizable.now_or_never(), handle.freshness().refusal().map(Err));
+            assert_ne!(handle.freshness().refusal(), None);
+            assert_eq!([stale.now_or_never(), own.now_or_never()], [None, None]);
         }
     }
 

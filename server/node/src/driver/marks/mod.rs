@@ -22,7 +22,7 @@ mod applied_marks;
 mod leader_mark;
 
 use super::RaftDriver;
-use crate::handle::{MemberFreshness, OutOfService};
+use crate::handle::MemberFreshness;
 use crate::io::Now;
 use crate::request::Refusal;
 use applied_marks::AppliedMarks;
@@ -286,12 +286,10 @@ impl RaftDriver {
 
     /// Refuses a client's keep-alive if this member is not current.
     pub(super) fn check_current(&self) -> Result<(), Refusal> {
-        match self.marks.freshness {
-            _ if oarlock_state::planted("keep_alive_while_behind") => Ok(()),
-            MemberFreshness::Current | MemberFreshness::Leaderless => Ok(()),
-            MemberFreshness::SiteCutOff | MemberFreshness::CutOff => Err(Refusal::NoLeader),
-            MemberFreshness::Behind => Err(Refusal::NotProposed { reason: OutOfService::Behind.to_string() }),
+        if oarlock_state::planted("keep_alive_while_behind") {
+            return Ok(());
         }
+        self.marks.freshness.refusal().map_or(Ok(()), Err)
     }
 
     /// Returns true if this time is within the last election timeout.
