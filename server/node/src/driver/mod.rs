@@ -147,8 +147,8 @@ pub struct RaftDriver {
     /// Members whose processes have ended. The replica is told in the next round, after it has processed their last
     /// messages.
     ended_processes: Vec<MemberId>,
-    /// Inputs that wait until a snapshot is installed.
-    deferred: VecDeque<CoreInput>,
+    /// Inputs that wait until a snapshot is installed, each with its arrival in microseconds on the monotonic clock.
+    deferred: VecDeque<(u64, CoreInput)>,
     /// Bytes of the requests in `deferred`.
     deferred_bytes: usize,
     snapshot_install: SnapshotInstall,

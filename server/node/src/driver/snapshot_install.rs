@@ -67,7 +67,7 @@ impl RaftDriver {
             CoreInput::Synced(_) => self.running_sync = None,
             // The transport says only once who a caller is.
             CoreInput::Peer { envelope: Envelope { body: Some(Body::Caller(_)) }, .. } => {
-                self.deferred.push_back(input)
+                self.deferred.push_back((now.mono_us, input))
             }
             CoreInput::Peer { .. }
             | CoreInput::Unreachable(_)
@@ -77,6 +77,7 @@ impl RaftDriver {
             CoreInput::Tick => {
                 self.age_marks(now);
                 self.expire_requests(now);
+                self.expire_deferred_requests(now);
                 self.to_applier.push(ToApplier::Input(input));
             }
             // The status only reads the replica, and an operator needs it during a long installation.
@@ -93,17 +94,19 @@ impl RaftDriver {
             }
             CoreInput::Disconnected { conn } => {
                 // A deferred watch that began after the end of its connection would never end.
-                self.deferred.retain(|input| !is_watch_of(input, conn));
+                self.deferred.retain(|(_, input)| !is_watch_of(input, conn));
                 self.take_input(now, input);
             }
             CoreInput::Request { bytes, .. } => {
                 self.deferred_bytes += bytes;
-                self.deferred.push_back(input);
+                self.deferred.push_back((now.mono_us, input));
             }
             // These results arrive only once. If they were dropped, their jobs would seem to run for ever.
-            CoreInput::SnapshotSent { .. } | CoreInput::Checkpointed { .. } => self.deferred.push_back(input),
+            CoreInput::SnapshotSent { .. } | CoreInput::Checkpointed { .. } => {
+                self.deferred.push_back((now.mono_us, input))
+            }
             // A checkpoint must not be withdrawn before it is offered.
-            CoreInput::Space(SpaceInput::SnapshotExpired) => self.deferred.push_back(input),
+            CoreInput::Space(SpaceInput::SnapshotExpired) => self.deferred.push_back((now.mono_us, input)),
             // These do not drive the replica.
             CoreInput::WatchCredit { .. }
             | CoreInput::Handshake { .. }
@@ -132,6 +135,25 @@ impl RaftDriver {
             && self.deferred_bytes + bytes <= self.options.pending_bytes_max * factor
     }
 
+    /// Refuses the requests that have been deferred for an election timeout. Their own timeouts begin only after the
+    /// installation, which a hanging disk may delay for ever.
+    fn expire_deferred_requests(&mut self, now: Now) {
+        let timeout_us = self.options.election_us();
+        let mut refused = Vec::new();
+        self.deferred.retain(|(arrived_us, input)| match input {
+            CoreInput::Request { origin, request, bytes, .. }
+                if now.mono_us >= arrived_us + timeout_us && has_timeout(request) =>
+            {
+                self.deferred_bytes -= bytes;
+                let reason = "this member installs a snapshot; ask another member".to_owned();
+                refused.push((*origin, Refusal::NotProposed { reason }));
+                false
+            }
+            _ => true,
+        });
+        self.refuse(refused);
+    }
+
     /// Ends the installation of a snapshot, and processes the deferred inputs.
     ///
     /// # Errors
@@ -152,11 +174,22 @@ impl RaftDriver {
 
         // Only now may inputs use the replica. They keep their order, and so do the writes of each connection.
         self.deferred_bytes = 0;
-        for input in std::mem::take(&mut self.deferred) {
+        for (_, input) in std::mem::take(&mut self.deferred) {
             self.take_input(now, input);
         }
         Ok(())
     }
+}
+
+/// Returns false for requests about watches. They end with their stream when the member is behind.
+fn has_timeout(request: &MemberRequest) -> bool {
+    !matches!(
+        request,
+        MemberRequest::Watch(_)
+            | MemberRequest::CancelWatch
+            | MemberRequest::WatchProgress
+            | MemberRequest::ConnProgress
+    )
 }
 
 fn is_watch_of(input: &CoreInput, conn: u64) -> bool {

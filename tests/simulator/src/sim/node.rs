@@ -363,8 +363,7 @@ impl Node {
         let Some(process) = &mut self.process else { return Ok(false) };
         process.planned = false;
         process.core.withhold_entries(process.overload.begin_round(now));
-        let awaits_installation = process.core.is_installing() && process.background_busy_until > now;
-        let is_awake = !process.overload.lacks_room() && !awaits_installation;
+        let is_awake = !process.overload.lacks_room();
         for input in process.inbox.drain(..) {
             match &input {
                 CoreInput::Tick if is_awake => process.ticks += 1,
