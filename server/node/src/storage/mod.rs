@@ -106,11 +106,13 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Returns whether the disk is full, which may be temporary.
+    /// Returns whether the disk or the user's quota on it is full, which may be temporary.
     pub fn is_full(&self) -> bool {
         match self {
             Self::Full(_) => true,
-            Self::Io { source, .. } => source.kind() == std::io::ErrorKind::StorageFull,
+            Self::Io { source, .. } => {
+                matches!(source.kind(), std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded)
+            }
             Self::Damaged { .. }
             | Self::WrongDirectory { .. }
             | Self::Unreadable { .. }

@@ -1,7 +1,7 @@
 //! Wrapper of the production log that reports every durable change, so that checks can follow each member's log.
 
 use oarlock_node::storage::log::SegmentedLog;
-use oarlock_node::storage::{LogStore, StorageResult, SyncWork};
+use oarlock_node::storage::{LogRoom, LogStore, StorageResult, SyncWork};
 use raft::eraftpb::{Entry, HardState};
 use std::collections::VecDeque;
 use std::hash::Hasher;
@@ -154,6 +154,18 @@ impl LogStore for ObservedLog {
             self.tap.note(note_of(hard_state));
         }
         self.log.append(entries, hard_state)
+    }
+
+    fn reserve(&mut self, entry_bytes: &mut dyn Iterator<Item = usize>) -> bool {
+        self.log.reserve(entry_bytes)
+    }
+
+    fn reserve_segment(&mut self) -> bool {
+        self.log.reserve_segment()
+    }
+
+    fn room(&self) -> LogRoom {
+        self.log.room()
     }
 
     fn begin_sync(&mut self) -> SyncWork {

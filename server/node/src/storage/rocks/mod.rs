@@ -208,7 +208,7 @@ impl RocksBase {
 
 fn state_error(path: &Path, error: &Error) -> StorageError {
     // RocksDB reports a full disk only in its message.
-    if error.as_ref().contains("No space left on device") {
+    if ["No space left on device", "quota exceeded"].iter().any(|words| error.as_ref().contains(words)) {
         return StorageError::Full(format!("{}: {error}", path.display()));
     }
     let what = format!("{}: {error}", path.display());
