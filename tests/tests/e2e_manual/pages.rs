@@ -18,6 +18,9 @@ const EXEMPT_MAX: usize = 3;
 /// Number of pages that are tested concurrently. Each has three members of its own.
 const READERS: usize = 2;
 
+/// Page that is no part of the manual, but whose commands are tested in the same way.
+const GAME_DAY_PAGE: &str = "deploy/failover/README.md";
+
 /// Pages that do not run on the recommended installation, each with the reason.
 const ON_OPEN_CLUSTER: &[&str] = &[
     "README.md",          // starts a cluster on this machine
@@ -105,6 +108,8 @@ fn what_the_pages_say_to_type_works() {
     let mut pages = pages(&root());
     // The modules `installation` and `from_etcd` follow these pages.
     pages.retain(|page| ![INSTALL_PAGE, MIGRATION_PAGE].contains(&page.path.as_str()));
+    let game_day = std::fs::read_to_string(root().join(GAME_DAY_PAGE)).expect("it is in the tree");
+    pages.push(Page::parse(GAME_DAY_PAGE, &game_day));
     let wanted = std::env::var("OARLOCK_PAGES").unwrap_or_default();
     let has_commands = |page: &&Page| page.blocks.iter().any(|block| block.is("sh") && !block.is_exempt());
     let is_wanted = |page: &&Page| wanted.split(',').any(|text| page.path.contains(text));
@@ -127,13 +132,17 @@ fn what_the_pages_say_to_type_works() {
     assert!(failures.is_empty(), "{} failed:\n\n{}", failures.len(), failures.join("\n"));
 }
 
-/// Rust programs on pages must be equal to files of the checkout, which are compiled.
+/// Rust programs on pages must be equal to files of the checkout, which are compiled. So must the programs in
+/// `docs/examples`, which other pages run without printing them.
 #[test]
 fn programs_on_pages_are_those_of_the_tree() {
     let mut found = 0;
     for page in pages(&root()) {
-        for block in page.blocks.iter().filter(|block| block.is("rust")) {
+        for block in &page.blocks {
             let Some(name) = block.file_name() else { continue };
+            if !block.is("rust") && !name.starts_with("docs/examples/") {
+                continue;
+            }
             let file = std::fs::read_to_string(root().join(name)).unwrap_or_else(|_| panic!("no {name}"));
             let shown = block.text.split_once('\n').map_or("", |(_, program)| program);
             assert_eq!(shown, file, "{}:{} is not {name}", page.path, block.line);

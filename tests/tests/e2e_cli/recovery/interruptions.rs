@@ -117,7 +117,7 @@ fn each_shipped_runbook_is_interrupted_here_and_has_a_row_in_the_manual() {
         .collect();
     assert_eq!(shipped, SITUATIONS.iter().map(|situation| situation.runbook.to_owned()).collect());
 
-    let manual = fs::read_to_string(root().join("docs/runbooks.md")).expect("it is in the checkout");
+    let manual = fs::read_to_string(root().join("deploy/failover/README.md")).expect("it is in the checkout");
     for runbook in shipped {
         assert!(manual.contains(&format!("| `{runbook}.toml`")), "{runbook} has no row");
         let call = format!("interrupt_at_each_step({runbook:?})");
