@@ -25,7 +25,7 @@ apply_only() { succeeds operator "scp prod/n$1.tar root@10.0.0.$1: && ssh root@1
 
 copy_user_files() { # user, directory on 10.0.0.8
   local commands
-  commands=$(commands_below "Update the clients")
+  commands=$(manual=$checkout/docs/tls.md commands_below "Update the clients")
   commands=${commands//user-app/user-$1}
   eventually operator "${commands//\/etc\/app/$2}"
 }

@@ -32,7 +32,7 @@ alerts_so_far() { # severity
 
 update_services() {
   local targets
-  succeeds operator "$(commands_below "Update the clients" 2)"
+  succeeds operator "$(manual=$checkout/docs/tls.md commands_below "Update the clients" 2)"
   targets=$(printf '10.0.0.%s:2381,' "${numbers[@]}")
   succeeds on n9 "sed -i 's/\\[10.0.0.1:2381.*/[${targets%,}]/' /etc/prometheus/prometheus.yml; systemctl reload prometheus"
 }

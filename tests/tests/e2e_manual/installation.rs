@@ -8,6 +8,9 @@ use oarlock_tests::installation::{Installation, scratch};
 use oarlock_tests::root;
 use serde_json::Value;
 
+/// The page that describes the restore of this installation.
+pub const RECOVERY_PAGE: &str = "docs/recovery.md";
+
 /// A browser that visits the console through nginx, and keeps its cookies.
 const THROUGH_NGINX: &str = "curl --fail-with-body --cacert web/ca.crt --resolve console.example:443:10.0.0.9 \
     -b cookies -c cookies";
@@ -154,7 +157,7 @@ fn check_restore(installation: &mut Installation) {
     installation.wait_for(history, |changes| changes.contains(" 200 "));
     // The archive ends before this change.
     installation.succeeds("ssh root@10.0.0.9 systemctl stop oarlock-archive; oarlock delete --prefix /app/");
-    installation.follow("Restore the cluster");
+    installation.follow_page(RECOVERY_PAGE, "Restore the cluster");
     let read = "oarlock --config-file prod/user-app.toml get /app/limit";
     assert_eq!(installation.succeeds(read), "200\n");
     assert_eq!(installation.succeeds("oarlock auth status"), "authentication is on\n");

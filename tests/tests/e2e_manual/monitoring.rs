@@ -22,7 +22,8 @@ fn expected(label: impl Fn(FindingCode) -> String) -> Vec<String> {
 fn every_finding_has_a_section_under_its_severity() {
     let page = read("docs/findings.md");
     let mut sections = Vec::new();
-    for chapter in page.split("\n## ") {
+    // The chapters about symptoms and messages come before those of the severities.
+    for chapter in page.split("\n## ").skip_while(|chapter| !chapter.starts_with("Broken\n")) {
         let severity = chapter.lines().next().unwrap_or_default().to_uppercase();
         for section in chapter.split("\n### ").skip(1) {
             let paragraphs: Vec<&str> = section.trim().split("\n\n").collect();

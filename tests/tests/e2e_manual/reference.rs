@@ -116,14 +116,14 @@ fn messages_under_troubleshooting_exist() {
     for directory in ["server", "client/src", "cli/src"] {
         append_code(&root().join(directory), &mut source);
     }
-    let page = read("docs/troubleshooting.md");
+    let page = read("docs/findings.md");
     let rows = rows(&page, "By message");
     // The last two cells are the meaning and the remedy.
     let messages = rows.iter().flat_map(|row| &row[..row.len() - 2]).flat_map(|cell| code(cell));
     let parts: Vec<&str> = messages.flat_map(|message| message.split('…')).map(str::trim).collect();
     assert!(parts.len() > 50, "the tables were not found");
     let missing: Vec<_> = parts.iter().filter(|part| !source.contains(**part)).collect();
-    assert!(missing.is_empty(), "docs/troubleshooting.md quotes what no program says: {missing:?}");
+    assert!(missing.is_empty(), "docs/findings.md quotes what no program says: {missing:?}");
 }
 
 #[test]
