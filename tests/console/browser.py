@@ -39,11 +39,13 @@ class Browser:
 
     def look(self, kind, height=None):
         """Switches to `light`, `dark` or `narrow`."""
-        width = 375 if kind == "narrow" else 1100
-        size = {"width": width, "height": height or 700, "deviceScaleFactor": 1, "mobile": False}
-        self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
+        self.resize(375 if kind == "narrow" else 1100, height or 700)
         scheme = {"name": "prefers-color-scheme", "value": "dark" if kind == "dark" else "light"}
         self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": [scheme]})
+
+    def resize(self, width, height):
+        size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
+        self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
 
     def open(self, url):
         self.driver.get(url)

@@ -278,8 +278,28 @@ def leader_dies(cluster, browser, arguments):
         wait_until(cluster.members[leader].is_ready, "the former leader")
 
 
+def readme(_, browser, arguments):
+    """The page of locks for the README. It needs a cluster of its own, because `fill` causes findings."""
+    with Cluster(arguments.programs, 3, {"console-title": "production"}) as cluster:
+        wait_until(lambda: "the highest" in cluster.run("upgrade"), "the release level")
+        # Each claim waits for the one before it, so that the same processes hold and wait in each run.
+        for name, process in [("billing", "10.0.0.7:80"), ("billing", "10.0.0.8:80"), ("deploy", "ci-runner-3"),
+                              ("deploy", "ci-runner-8"), ("nightly-report", "batch-1")]:
+            command = ["elect", "run", name] if name == "billing" else ["lock", name, "--metadata"]
+            cluster.background(*command, process)
+            wait_until(lambda: name in cluster.run("lock", "ls") and process in cluster.run("lock", "why", name), process)
+
+        browser.open(f"{cluster.url()}/console/")
+        browser.wait_for("Healthy")
+        browser.choose("Locks")
+        browser.wait_for("deploy\tci-runner-3")
+        browser.resize(780, 540)  # as wide as the README's text
+        browser.driver.save_screenshot(str(arguments.out / "console-locks.png"))
+        browser.look("light")
+
+
 def main():
-    checks = {check.__name__: check for check in [pages, tasks, foreign_page, leader_dies, many_windows]}
+    checks = {check.__name__: check for check in [pages, tasks, foreign_page, leader_dies, many_windows, readme]}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", help="folder with oarlockd and oarlock")
     parser.add_argument("--only", action="append", choices=checks, help="run this check; may be repeated")
