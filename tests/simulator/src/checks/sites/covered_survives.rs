@@ -55,7 +55,7 @@ pub fn check(tree: &TimelineTree, reports: &[SurvivalReport], counted: &[Counted
         };
         for (head, failover) in tree.failovers().filter(|(head, _)| head.timeline > report.timeline) {
             if 2 * failover.voters.iter().filter(was_removed).count() > failover.voters.len() {
-                // Removed members that run on unaware can take over by themselves; see `docs/guarantees.md`.
+                // Removed members that run on unaware can take over by themselves; see `docs/sites.md`.
                 continue;
             }
             let is_bound = |node| report.counted.contains(node) || came_later(node);
