@@ -6,7 +6,7 @@
 #   --tests        make test-all      --findings  make findings          --check-packages  make check-packages
 #   --pgo          make fast          --console   make console           --old-glibc       make release
 #   --fuzz         make fuzz          --clients   make test-clients      --conformance     make conformance
-#   --etcd-move    make etcd-move
+#   --etcd-move    make etcd-move     --site      make site
 set -euo pipefail
 cd "$(dirname "$0")/.."
 if [ $# -gt 0 ] && ! grep -qE -e "^#.* $1 +make " deploy/setup.sh; then
@@ -53,6 +53,9 @@ if [ "${1:-}" = --packages ]; then
   need "command -v dh" debhelper
   need "command -v help2man" help2man
   need "command -v python3" python3 # collects the licenses
+fi
+if [ "${1:-}" = --site ]; then
+  need "command -v python3" python3 # collects the pages, and checks the links
 fi
 if [ "${1:-}" = --console ]; then
   need "command -v chromium" chromium
@@ -199,6 +202,12 @@ if [ "${1:-}" = --lint ] || [ "${1:-}" = --check-packages ]; then
 fi
 if [ "${1:-}" = --fuzz ] && ! cargo fuzz --version >/dev/null 2>&1; then
   cargo install --locked --debug cargo-fuzz@0.13.2
+fi
+if [ "${1:-}" = --site ]; then
+  newer mdbook 0.5.2 bin/mdbook
+  # Debian 12 has no mdBook. Without micromamba it is compiled, which takes minutes.
+  folder="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/mdbook-0.5.2"
+  [ -x "$folder/bin/mdbook" ] || env -u CARGO_TARGET_DIR cargo install --locked --debug --root "$folder" mdbook@0.5.2
 fi
 if [ "${1:-}" = --old-glibc ] && [ "$(uname -m)" = x86_64 ]; then
   newer gxx_linux-64 14 bin/x86_64-conda-linux-gnu-g++ sysroot_linux-64=2.28
