@@ -31,6 +31,7 @@ use oarlock_doors::port::origin::{self, Origins};
 use oarlock_doors::port::snapshots::SnapshotSource;
 use oarlock_doors::port::spare;
 use oarlock_doors::port::waiting_calls::end_when_out_of_service;
+use oarlock_doors::rest::RestApi;
 use oarlock_doors::{etcd, json, native};
 use oarlock_node::handle::Handle;
 use oarlock_node::lifecycle::MemberStartError;
@@ -110,6 +111,8 @@ impl RunningServer {
         let gateway = json::routes(&json_apis, &grpc.clone().into(), request_bytes);
         let console =
             Console::new(handle.clone(), gate.clone(), doctor.clone(), &config.web, self.closing.clone());
+        let origins = Origins::new(handle.clone(), config.web.clone());
+        let rest = self.rest_api(gate.clone(), origins.clone(), request_bytes);
         let discovery = self.discovery(gate, dns, config, logger);
         let exposition = Exposition::new(
             self.node.metrics(),
@@ -122,9 +125,10 @@ impl RunningServer {
         let router = grpc
             .merge(gateway)
             .merge(discovery)
+            .merge(rest)
             .merge(plain.clone())
             .fallback(http::unknown)
-            .layer(from_fn_with_state(Origins::new(handle.clone(), config.web.clone()), origin::check))
+            .layer(from_fn_with_state(origins, origin::check))
             .merge(console.routes());
         let calls = etcd::add_calls(native::add_calls(CallTable::new(counts), &door), &kv);
         let services = Services { calls, router, node: handle.clone() };
@@ -217,6 +221,20 @@ impl RunningServer {
             }
             tasks.spawn(port.clone().run(socket, security));
         }
+    }
+
+    /// Returns the routes of the REST API of keys, locks and elections.
+    fn rest_api(&self, gate: Arc<Authenticator>, origins: Origins, request_bytes: usize) -> Router {
+        let api = RestApi {
+            handle: self.node.handle().clone(),
+            gate,
+            origins,
+            request_bytes,
+            counts: self.node.metrics().discovery.clone(),
+            tasks: self.node.tasks().clone(),
+            closing: self.closing.clone(),
+        };
+        api.routes()
     }
 
     /// Starts service discovery: answers DNS, and returns the routes of the HTTP API.

@@ -7,7 +7,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::sync::atomic::AtomicU64;
 
-/// Kind of a request to the HTTP API of service discovery.
+/// Kind of a request to the HTTP API of service discovery, or to that of keys and locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServiceCall {
     /// Lists the services.
@@ -26,6 +26,18 @@ pub enum ServiceCall {
     Deregister,
     /// Reads the leader of an election.
     Leader,
+    /// Reads a key.
+    GetKey,
+    /// Writes a key.
+    PutKey,
+    /// Deletes a key.
+    DeleteKey,
+    /// Acquires a lock or a leadership.
+    Acquire,
+    /// Renews a lock or a leadership.
+    Renew,
+    /// Releases a lock or a leadership.
+    Release,
     /// Requests of other kinds.
     Other,
 }
@@ -41,6 +53,12 @@ impl ServiceCall {
             Self::Alive => "alive",
             Self::Deregister => "deregister",
             Self::Leader => "leader",
+            Self::GetKey => "get_key",
+            Self::PutKey => "put_key",
+            Self::DeleteKey => "delete_key",
+            Self::Acquire => "acquire",
+            Self::Renew => "renew",
+            Self::Release => "release",
             Self::Other => "other",
         }
     }
@@ -83,13 +101,9 @@ impl DiscoveryCounts {
     /// Registers these counters with Prometheus.
     pub fn register(&self, registry: &mut Registry) {
         let counts = self.clone();
-        registry.register("services_requests", "Requests of the HTTP API of services", counts.calls);
-        registry.register("dns_queries", "Queries of DNS", counts.queries);
-        registry.register("services", "Services that this member knows", counts.services);
-        registry.register(
-            "service_instances",
-            "Instances of services that this member knows",
-            counts.instances,
-        );
+        registry.register("services_requests", "HTTP requests", counts.calls);
+        registry.register("dns_queries", "DNS queries", counts.queries);
+        registry.register("services", "Services with instances", counts.services);
+        registry.register("service_instances", "Registered instances", counts.instances);
     }
 }

@@ -42,7 +42,9 @@ pub async fn unknown(uri: Uri, headers: HeaderMap) -> Response {
     if grpc {
         return tonic::Status::unimplemented(format!("{} is not offered here", uri.path())).into_http();
     }
-    let paths = "/health, /readyz, /livez, /version, /metrics, and on a port for clients /console/";
+    let paths = "/health, /readyz, /livez, /version and /metrics. A port for clients also has /v1/kv/KEY, \
+                 /v1/locks/NAME, /v1/elections/NAME, /v1/services, the native API below /v1/api/, etcd's below /v3/, \
+                 and /console/";
     let text = format!("there is nothing at {}; see {paths}\n", uri.path());
     (StatusCode::NOT_FOUND, text).into_response()
 }

@@ -116,8 +116,10 @@ fn permit(headers: &mut HeaderMap, origin: HeaderValue) {
     headers.insert(header::VARY, HeaderValue::from_static("origin"));
     let methods = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
     headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
-    let fields = HeaderValue::from_static("accept, authorization, content-type, if-match, token");
-    headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, fields);
+    let fields = "accept, authorization, content-type, idempotency-key, if-match, token";
+    headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(fields));
+    let exposed = "oarlock-fencing-token, oarlock-mod-revision, oarlock-ttl-ms";
+    headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(exposed));
 }
 
 #[cfg(test)]

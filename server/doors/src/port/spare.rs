@@ -9,7 +9,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use http::{StatusCode, header};
+use http::{Method, StatusCode, header};
 use hyper::body::{Frame, SizeHint};
 use oarlock_base::net::connection_limit::{ConnectionPlace, ConnectionPurpose, SpareCallGuard};
 use oarlock_proto::v1::ClientFrame;
@@ -91,9 +91,12 @@ async fn purpose(request: &mut Request) -> ConnectionPurpose {
     let path = request.uri().path().to_ascii_lowercase();
     let has_session = if path == "/oarlock.v1.sessions/stream" {
         !opens_session(request.body_mut()).await
+    } else if path.starts_with("/v1/locks/") || path.starts_with("/v1/elections/") {
+        // Renewals and releases.
+        matches!(*request.method(), Method::PUT | Method::DELETE)
     } else {
         // Keep-alives of both APIs, also in JSON, and the heartbeats of registered instances.
-        path.ends_with("alive")
+        path.ends_with("alive") && !path.starts_with("/v1/kv/")
     };
     if has_session { ConnectionPurpose::Reconnect } else { ConnectionPurpose::NewWork }
 }

@@ -1,10 +1,8 @@
 //! Reads the JSON bodies of requests, up to a limit.
 
-use super::error::ServiceApiError;
-use super::parameters::time;
-use crate::port::meter;
+use crate::http_api::body::read_bytes;
+use crate::http_api::{HttpApiError, time};
 use axum::body::Body;
-use axum::http::StatusCode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -14,17 +12,11 @@ use std::time::Duration;
 ///
 /// # Errors
 /// The body is too large, or is not valid JSON for `T`.
-pub async fn read<T: DeserializeOwned>(body: Body, bytes_max: usize) -> Result<T, ServiceApiError> {
-    let bytes = axum::body::to_bytes(body, bytes_max).await.map_err(|error| match meter::refusal(error) {
-        Some(busy) => ServiceApiError::new(StatusCode::TOO_MANY_REQUESTS, "busy", busy.message().to_owned()),
-        None => {
-            let text = format!("the body is longer than {bytes_max} bytes, or was cut off");
-            ServiceApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text)
-        }
-    })?;
+pub async fn read<T: DeserializeOwned>(body: Body, bytes_max: usize) -> Result<T, HttpApiError> {
+    let bytes = read_bytes(body, bytes_max).await?;
     let bytes: &[u8] = if bytes.trim_ascii().is_empty() { b"{}" } else { &bytes };
     serde_json::from_slice(bytes)
-        .map_err(|error| ServiceApiError::bad(format!("the body is not as expected: {error}")))
+        .map_err(|error| HttpApiError::bad(format!("the body is not as expected: {error}")))
 }
 
 /// A duration in JSON: a string such as `"30s"`, or a number of seconds.
@@ -48,6 +40,7 @@ impl Time {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use axum::http::StatusCode;
 
     #[tokio::test]
     async fn bodies_are_bounded_json() {

@@ -1,11 +1,11 @@
 //! Heartbeat of an instance: keeps its session alive and updates its health.
 
+use super::ServiceApi;
 use super::body;
-use super::error::ServiceApiError;
 use super::parameters::{self, PathParameters};
 use super::proof::GivenProof;
 use super::register::write;
-use super::{ServiceApi, as_json, unexpected};
+use crate::http_api::{HttpApiError, as_json, unexpected};
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
@@ -54,17 +54,15 @@ async fn beat(
     path: PathParameters<(String, String)>,
     headers: &HeaderMap,
     body: Body,
-) -> Result<Response, ServiceApiError> {
+) -> Result<Response, HttpApiError> {
     let (service, instance) = &parameters::instance(path)?;
     let caller = api.caller(headers)?;
     let beat: Beat = body::read(body, BYTES_MAX).await?;
     if beat.reason.len() > registry::TEXT_BYTES_MAX {
-        return Err(ServiceApiError::bad(format!("reason has more than {} bytes", registry::TEXT_BYTES_MAX)));
+        return Err(HttpApiError::bad(format!("reason has more than {} bytes", registry::TEXT_BYTES_MAX)));
     }
     if beat.health.is_none() && !beat.reason.is_empty() {
-        return Err(ServiceApiError::bad(
-            "a reason goes with a health: passing, warning, draining or critical",
-        ));
+        return Err(HttpApiError::bad("a reason goes with a health: passing, warning, draining or critical"));
     }
     let proof = GivenProof::read(headers, beat.session.as_deref(), beat.secret.as_deref())?.whole()?;
     let info = api.prove(&caller, proof).await?;
@@ -90,7 +88,7 @@ async fn read_owned_record(
     caller: &Caller,
     key: &Bytes,
     session: SessionId,
-) -> Result<KeyValue, ServiceApiError> {
+) -> Result<KeyValue, HttpApiError> {
     for consistency in [Consistency::Serializable, Consistency::Linearizable] {
         if let Some(record) = look(api, caller, key, consistency).await?
             && record.owner == session
@@ -100,7 +98,7 @@ async fn read_owned_record(
     }
     let name = String::from_utf8_lossy(key);
     let text = format!("{name} is not registered in session {session}; register it again");
-    Err(ServiceApiError::new(StatusCode::GONE, "not_registered", text))
+    Err(HttpApiError::new(StatusCode::GONE, "not_registered", text))
 }
 
 async fn look(
@@ -108,7 +106,7 @@ async fn look(
     caller: &Caller,
     key: &Bytes,
     consistency: Consistency,
-) -> Result<Option<KeyValue>, ServiceApiError> {
+) -> Result<Option<KeyValue>, HttpApiError> {
     let query = Query::Range(RangeQuery::of(KeyRange::Key(key.clone())));
     match api.read(caller, query, consistency).await? {
         MemberReply::Answer { answer: QueryReply::Range(mut read), .. } => Ok(read.records.pop()),
@@ -122,11 +120,11 @@ async fn update_health(
     caller: &Caller,
     record: KeyValue,
     (health, reason): (Health, String),
-) -> Result<KeyValue, ServiceApiError> {
+) -> Result<KeyValue, HttpApiError> {
     let mut record = record;
     for _ in 0..TRIES {
         let Ok(mut instance) = serde_json::from_slice::<Instance>(&record.value) else {
-            return Err(ServiceApiError::new(
+            return Err(HttpApiError::new(
                 StatusCode::CONFLICT,
                 "unreadable",
                 "the record is no instance any more; register it again",
@@ -142,11 +140,7 @@ async fn update_health(
         }
         record = read_owned_record(api, caller, &record.key, record.owner).await?;
     }
-    Err(ServiceApiError::new(
-        StatusCode::CONFLICT,
-        "contended",
-        "others change the record all the time; retry",
-    ))
+    Err(HttpApiError::new(StatusCode::CONFLICT, "contended", "others change the record all the time; retry"))
 }
 
 /// Replaces the record's value if the record has not changed meanwhile; otherwise returns `None`.
@@ -155,7 +149,7 @@ async fn change(
     caller: &Caller,
     record: &KeyValue,
     value: Bytes,
-) -> Result<Option<KeyValue>, ServiceApiError> {
+) -> Result<Option<KeyValue>, HttpApiError> {
     let unchanged = Compare {
         range: KeyRange::Key(record.key.clone()),
         target: CompareTarget::ModRevision(record.mod_revision),

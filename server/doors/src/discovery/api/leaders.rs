@@ -1,11 +1,11 @@
 //! Returns the leader of an election.
 
 use super::ServiceApi;
-use super::error::ServiceApiError;
 use super::list::{QueryPairs, parse_query};
 use super::parameters::{PathParameters, ServiceQuery};
 use super::response::ResponseFreshness;
 use crate::discovery::leader::{ElectedLeader, consistency_at, leader_address, read_leader};
+use crate::http_api::HttpApiError;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
@@ -33,7 +33,7 @@ pub(super) async fn leader(
 /// Answers requests for a leader that have another method than `GET`.
 pub(super) async fn wrong_method(State(api): State<Arc<ServiceApi>>) -> Response {
     let error =
-        ServiceApiError::new(StatusCode::METHOD_NOT_ALLOWED, "wrong_method", "a leader is read with GET");
+        HttpApiError::new(StatusCode::METHOD_NOT_ALLOWED, "wrong_method", "a leader is read with GET");
     api.answer(ServiceCall::Other, Err(error))
 }
 
@@ -42,18 +42,18 @@ async fn find(
     path: PathParameters<String>,
     pairs: QueryPairs,
     headers: &HeaderMap,
-) -> Result<Response, ServiceApiError> {
-    let Path(election) = path.map_err(|rejection| ServiceApiError::bad(rejection.body_text()))?;
+) -> Result<Response, HttpApiError> {
+    let Path(election) = path.map_err(|rejection| HttpApiError::bad(rejection.body_text()))?;
     let asked = parse_query(pairs)?;
     if asked != (ServiceQuery { linearizable: asked.linearizable, ..ServiceQuery::default() }) {
-        return Err(ServiceApiError::bad("the only parameter for a leader is consistency"));
+        return Err(HttpApiError::bad("the only parameter for a leader is consistency"));
     }
     let caller = api.caller(headers)?;
     // The cache is filled from this member's state, so that state is no older than the cache.
     let cache_age = if asked.linearizable { Duration::MAX } else { api.cache().await?.age() };
     let consistency = consistency_at(cache_age);
     let age = if consistency == Consistency::Linearizable { Duration::ZERO } else { cache_age };
-    let read = read_leader(&api.handle, &caller, &election, consistency).await.map_err(ServiceApiError::from);
+    let read = read_leader(&api.handle, &caller, &election, consistency).await.map_err(HttpApiError::from);
     let (leader, detail) = match read {
         Err(denied)
             if denied.is(StatusCode::FORBIDDEN) && may_find_service(api, &caller, &election).await =>
@@ -65,7 +65,7 @@ async fn find(
     let Some(leader) = leader else {
         let text =
             format!("nobody leads {election:?}; for an election of etcd's API, use /v3/election/leader");
-        return Err(ServiceApiError::new(StatusCode::NOT_FOUND, "not_found", text));
+        return Err(HttpApiError::new(StatusCode::NOT_FOUND, "not_found", text));
     };
     let freshness = ResponseFreshness { revision: leader.revision, age };
     Ok(freshness.response(&document(&election, &leader, detail, freshness)))

@@ -1,11 +1,11 @@
 //! List of services, with the number of their instances.
 
-use super::error::ServiceApiError;
 use super::parameters::ServiceQuery;
 use super::response::ResponseFreshness;
 use super::{ServiceApi, response_room};
 use crate::discovery::cache::Cache;
 use crate::discovery::roster::Instances;
+use crate::http_api::HttpApiError;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -24,13 +24,13 @@ const CHECKS: usize = 16;
 const LISTED_SERVICE_BYTES: usize = 160;
 
 /// Checks whether the caller may read these keys.
-type ReadCheck<'a> = dyn Fn(KeyRange) -> BoxFuture<'a, Result<(), ServiceApiError>> + Sync + 'a;
+type ReadCheck<'a> = dyn Fn(KeyRange) -> BoxFuture<'a, Result<(), HttpApiError>> + Sync + 'a;
 
 pub(super) type QueryPairs = Result<Query<Vec<(String, String)>>, QueryRejection>;
 
 /// Parses the query string.
-pub(super) fn parse_query(pairs: QueryPairs) -> Result<ServiceQuery, ServiceApiError> {
-    let Query(pairs) = pairs.map_err(|rejection| ServiceApiError::bad(rejection.body_text()))?;
+pub(super) fn parse_query(pairs: QueryPairs) -> Result<ServiceQuery, HttpApiError> {
+    let Query(pairs) = pairs.map_err(|rejection| HttpApiError::bad(rejection.body_text()))?;
     ServiceQuery::parse(&pairs)
 }
 
@@ -79,11 +79,7 @@ pub(super) async fn list(
     api.answer(ServiceCall::List, answered)
 }
 
-async fn answer(
-    api: &ServiceApi,
-    pairs: QueryPairs,
-    headers: &HeaderMap,
-) -> Result<Response, ServiceApiError> {
+async fn answer(api: &ServiceApi, pairs: QueryPairs, headers: &HeaderMap) -> Result<Response, HttpApiError> {
     let asked = parse_query(pairs)?;
     let only = ServiceQuery {
         limit: asked.limit,
@@ -91,7 +87,7 @@ async fn answer(
         ..ServiceQuery::default()
     };
     if asked != only {
-        return Err(ServiceApiError::bad("a list of services takes limit and start_after alone"));
+        return Err(HttpApiError::bad("a list of services takes limit and start_after alone"));
     }
     let caller = api.caller(headers)?;
     let cache = api.cache().await?;
@@ -123,7 +119,7 @@ async fn permitted(
     start_after: String,
     count: usize,
     check: &ReadCheck<'_>,
-) -> Result<Vec<ServiceCount>, ServiceApiError> {
+) -> Result<Vec<ServiceCount>, HttpApiError> {
     if is_permitted(check(KeyRange::prefix(registry::PREFIX.as_bytes())).await)? {
         return Ok(services_after(cache, &start_after, count));
     }
@@ -153,7 +149,7 @@ fn services_after(cache: &Cache, name: &str, count: usize) -> Vec<ServiceCount> 
 }
 
 /// Returns whether a check permits the access. Errors that say nothing about the permission are returned.
-fn is_permitted(checked: Result<(), ServiceApiError>) -> Result<bool, ServiceApiError> {
+fn is_permitted(checked: Result<(), HttpApiError>) -> Result<bool, HttpApiError> {
     match checked {
         Ok(()) => Ok(true),
         Err(refused) if refused.is(StatusCode::FORBIDDEN) => Ok(false),
@@ -199,12 +195,12 @@ mod tests {
         KeyRange::prefix(registry::prefix(service).as_bytes())
     }
 
-    fn denied() -> ServiceApiError {
-        ServiceApiError::new(StatusCode::FORBIDDEN, "denied", "no permission")
+    fn denied() -> HttpApiError {
+        HttpApiError::new(StatusCode::FORBIDDEN, "denied", "no permission")
     }
 
     /// Names of the first two permitted services after a name.
-    async fn two_after(name: &str, check: &ReadCheck<'_>) -> Result<Vec<String>, ServiceApiError> {
+    async fn two_after(name: &str, check: &ReadCheck<'_>) -> Result<Vec<String>, HttpApiError> {
         let services = permitted(&cache(), name.to_owned(), 2, check).await?;
         Ok(services.into_iter().map(|service| service.name).collect())
     }
@@ -222,7 +218,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_busy_member_leaves_no_service_out() {
-        let busy = ServiceApiError::new(StatusCode::TOO_MANY_REQUESTS, "busy", "too many requests");
+        let busy = HttpApiError::new(StatusCode::TOO_MANY_REQUESTS, "busy", "too many requests");
         let check = |range: KeyRange| {
             let refused = if range == keys_of("s11") { busy.clone() } else { denied() };
             async move { Err::<(), _>(refused) }.boxed()

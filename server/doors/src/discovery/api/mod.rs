@@ -19,7 +19,6 @@
 //! Waiting requests and streams have no limit of their own: the port charges their connections and HTTP/2 streams.
 
 mod body;
-mod error;
 mod heartbeat;
 mod leaders;
 mod list;
@@ -30,15 +29,15 @@ mod resolve;
 mod response;
 mod stream;
 
-use super::cache::Cache;
+use super::cache::{Cache, RegistryFull};
 use super::feed;
-use crate::auth::{Authenticator, InvalidToken};
+use crate::auth::Authenticator;
+use crate::http_api::{self, HttpApiError};
 use axum::Router;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, put};
-use error::ServiceApiError;
 use oarlock_base::ledger::{Charge, MemoryUse};
 use oarlock_base::net::remote;
 use oarlock_base::observe::discovery::{DiscoveryCounts, ServiceCall};
@@ -46,10 +45,8 @@ use oarlock_node::handle::Handle;
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest};
 use oarlock_types::command::{KeyRange, RangeQuery};
 use oarlock_types::{Caller, Query};
-use serde::Serialize;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tonic::metadata::MetadataMap;
 
 /// Prefix of the paths of services.
 const ROOT: &str = "/v1/services";
@@ -97,14 +94,11 @@ impl ServiceApi {
     }
 
     /// Returns the caller that the headers authenticate.
-    fn caller(&self, headers: &HeaderMap) -> Result<Caller, ServiceApiError> {
-        let metadata = MetadataMap::from_headers(headers.clone());
-        self.gate.caller(&metadata).map_err(|InvalidToken| {
-            ServiceApiError::new(StatusCode::UNAUTHORIZED, "unauthenticated", InvalidToken.to_string())
-        })
+    fn caller(&self, headers: &HeaderMap) -> Result<Caller, HttpApiError> {
+        http_api::caller(&self.gate, headers)
     }
 
-    async fn ask(&self, caller: &Caller, request: MemberRequest) -> Result<MemberReply, ServiceApiError> {
+    async fn ask(&self, caller: &Caller, request: MemberRequest) -> Result<MemberReply, HttpApiError> {
         Ok(self.handle.call_as(caller, request).await?)
     }
 
@@ -113,12 +107,12 @@ impl ServiceApi {
         caller: &Caller,
         query: Query,
         consistency: Consistency,
-    ) -> Result<MemberReply, ServiceApiError> {
+    ) -> Result<MemberReply, HttpApiError> {
         self.ask(caller, MemberRequest::Read { query, consistency, timeout_ms: feed::READ_MS }).await
     }
 
     /// Checks that the caller may read these keys, with the users and roles that this member knows.
-    async fn check_read(&self, caller: &Caller, range: KeyRange) -> Result<(), ServiceApiError> {
+    async fn check_read(&self, caller: &Caller, range: KeyRange) -> Result<(), HttpApiError> {
         if !self.handle.auth_enabled() {
             return Ok(());
         }
@@ -127,10 +121,10 @@ impl ServiceApi {
     }
 
     /// Returns the cache as soon as the registry has been read.
-    async fn cache(&self) -> Result<&Cache, ServiceApiError> {
+    async fn cache(&self) -> Result<&Cache, HttpApiError> {
         self.cache.ready().await.map_err(|_| {
             let text = "this member has not read the registry yet, or knows that its data is outdated; ask another one, or retry";
-            ServiceApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text)
+            HttpApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text)
         })?;
         Ok(&self.cache)
     }
@@ -140,7 +134,7 @@ impl ServiceApi {
         self.turns.acquire().await.expect("the semaphore is never closed")
     }
 
-    fn answer(&self, call: ServiceCall, answered: Result<Response, ServiceApiError>) -> Response {
+    fn answer(&self, call: ServiceCall, answered: Result<Response, HttpApiError>) -> Response {
         let response = answered.unwrap_or_else(IntoResponse::into_response);
         self.counts.call(call, response.status().as_u16());
         response
@@ -160,24 +154,20 @@ async fn response_room(bytes: usize, turn: &mut Option<SemaphorePermit<'_>>) -> 
 
 async fn nothing_here(State(api): State<Arc<ServiceApi>>, uri: Uri) -> Response {
     let text = format!("there is nothing at {ROOT}{}; see {ROOT}/SERVICE/INSTANCE", uri.path());
-    api.answer(ServiceCall::Other, Err(ServiceApiError::new(StatusCode::NOT_FOUND, "not_found", text)))
+    api.answer(ServiceCall::Other, Err(HttpApiError::new(StatusCode::NOT_FOUND, "not_found", text)))
 }
 
 async fn wrong_method(State(api): State<Arc<ServiceApi>>, uri: Uri) -> Response {
     let text = format!("{ROOT}{} does not take this method", uri.path());
     api.answer(
         ServiceCall::Other,
-        Err(ServiceApiError::new(StatusCode::METHOD_NOT_ALLOWED, "wrong_method", text)),
+        Err(HttpApiError::new(StatusCode::METHOD_NOT_ALLOWED, "wrong_method", text)),
     )
 }
 
-fn as_json(status: StatusCode, body: &impl Serialize) -> Response {
-    let text = serde_json::to_string(body).expect("plain data");
-    (status, [(header::CONTENT_TYPE, "application/json")], text).into_response()
-}
-
-/// Error response for a bug of the server: the node's reply does not fit the request.
-fn unexpected() -> ServiceApiError {
-    let text = "fault of the server: the node gave another request's answer. Please report it";
-    ServiceApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", text)
+impl From<RegistryFull> for HttpApiError {
+    fn from(_: RegistryFull) -> Self {
+        let text = "the registry does not fit into this member's memory; remove instances, or raise --memory-limit-bytes";
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "full", text)
+    }
 }

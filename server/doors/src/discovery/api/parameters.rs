@@ -1,7 +1,7 @@
 //! Parameters of requests: the query string, and the names in the path.
 
-use super::error::ServiceApiError;
 use crate::discovery::filter::{Filter, WantedHealth};
+use crate::http_api::{HttpApiError, time};
 use axum::extract::Path;
 use axum::extract::rejection::PathRejection;
 use oarlock_proto::registry;
@@ -57,21 +57,21 @@ impl ServiceQuery {
     ///
     /// # Errors
     /// An unknown parameter, or an invalid value.
-    pub fn parse(pairs: &[(String, String)]) -> Result<Self, ServiceApiError> {
+    pub fn parse(pairs: &[(String, String)]) -> Result<Self, HttpApiError> {
         let mut asked = Self::default();
         for (name, value) in pairs {
             asked.set(name, value)?;
         }
         if asked.linearizable && !asked.wait.is_zero() {
-            return Err(ServiceApiError::bad(
+            return Err(HttpApiError::bad(
                 "wait goes with the member's cache, not with consistency=linearizable",
             ));
         }
         Ok(asked)
     }
 
-    fn set(&mut self, name: &str, value: &str) -> Result<(), ServiceApiError> {
-        let bad = |how: &str| ServiceApiError::bad(format!("{name} is {value:?}; it must be {how}"));
+    fn set(&mut self, name: &str, value: &str) -> Result<(), HttpApiError> {
+        let bad = |how: &str| HttpApiError::bad(format!("{name} is {value:?}; it must be {how}"));
         match name {
             "health" => {
                 self.filter.health = match value {
@@ -83,7 +83,7 @@ impl ServiceQuery {
             }
             "zone" => self.zone = Some(value.to_owned()).filter(|zone| !zone.is_empty()),
             "tag" if self.filter.tags.len() == TAGS_MAX => {
-                return Err(ServiceApiError::bad(format!("more than {TAGS_MAX} tags are asked for")));
+                return Err(HttpApiError::bad(format!("more than {TAGS_MAX} tags are asked for")));
             }
             "tag" => self.filter.tags.push(value.to_owned()),
             "limit" => {
@@ -114,18 +114,10 @@ impl ServiceQuery {
             "start_after" => self.start_after = value.to_owned(),
             _ => {
                 let known = "health, zone, tag, limit, order, wait, after, consistency and start_after";
-                return Err(ServiceApiError::bad(format!("{name:?} is not known here; known are {known}")));
+                return Err(HttpApiError::bad(format!("{name:?} is not known here; known are {known}")));
             }
         }
         Ok(())
-    }
-}
-
-/// Parses a duration such as `30s`. A number without a unit means seconds.
-pub fn time(text: &str) -> Option<Duration> {
-    match text.parse() {
-        Ok(seconds) => Some(Duration::from_secs(seconds)),
-        Err(_) => humantime::parse_duration(text).ok(),
     }
 }
 
@@ -136,8 +128,8 @@ pub type PathParameters<T> = Result<Path<T>, PathRejection>;
 ///
 /// # Errors
 /// The name is not valid.
-pub fn service(path: PathParameters<String>) -> Result<String, ServiceApiError> {
-    let Path(service) = path.map_err(|rejection| ServiceApiError::bad(rejection.body_text()))?;
+pub fn service(path: PathParameters<String>) -> Result<String, HttpApiError> {
+    let Path(service) = path.map_err(|rejection| HttpApiError::bad(rejection.body_text()))?;
     name("a service", &service)?;
     Ok(service)
 }
@@ -146,8 +138,8 @@ pub fn service(path: PathParameters<String>) -> Result<String, ServiceApiError> 
 ///
 /// # Errors
 /// One of the names is not valid.
-pub fn instance(path: PathParameters<(String, String)>) -> Result<(String, String), ServiceApiError> {
-    let Path((service, instance)) = path.map_err(|rejection| ServiceApiError::bad(rejection.body_text()))?;
+pub fn instance(path: PathParameters<(String, String)>) -> Result<(String, String), HttpApiError> {
+    let Path((service, instance)) = path.map_err(|rejection| HttpApiError::bad(rejection.body_text()))?;
     name("a service", &service)?;
     name("an instance", &instance)?;
     Ok((service, instance))
@@ -157,11 +149,11 @@ pub fn instance(path: PathParameters<(String, String)>) -> Result<(String, Strin
 ///
 /// # Errors
 /// The name is not valid.
-fn name(what: &str, name: &str) -> Result<(), ServiceApiError> {
+fn name(what: &str, name: &str) -> Result<(), HttpApiError> {
     if registry::is_name(name) {
         return Ok(());
     }
-    Err(ServiceApiError::bad(format!(
+    Err(HttpApiError::bad(format!(
         "{name:?} cannot be the name of {what}: 1 to 63 letters a-z, digits and hyphens, no hyphen at either end"
     )))
 }
@@ -170,7 +162,7 @@ fn name(what: &str, name: &str) -> Result<(), ServiceApiError> {
 mod tests {
     use super::*;
 
-    fn of(text: &str) -> Result<ServiceQuery, ServiceApiError> {
+    fn of(text: &str) -> Result<ServiceQuery, HttpApiError> {
         let pair = |pair: &str| pair.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
         ServiceQuery::parse(&text.split('&').filter_map(pair).collect::<Vec<_>>())
     }

@@ -1,8 +1,8 @@
 //! Proof that a caller owns a session: the session's id and its secret.
 
-use super::error::ServiceApiError;
-use super::{ServiceApi, unexpected};
+use super::ServiceApi;
 use crate::auth::secrets::secrets_match;
+use crate::http_api::{HttpApiError, unexpected};
 use axum::http::{HeaderMap, StatusCode};
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest};
 use oarlock_types::command::{QueryReply, SessionInfo};
@@ -39,7 +39,7 @@ impl GivenProof {
         headers: &HeaderMap,
         session: Option<&str>,
         secret: Option<&str>,
-    ) -> Result<Self, ServiceApiError> {
+    ) -> Result<Self, HttpApiError> {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
         Ok(Self {
             session: session.or_else(|| header(SESSION)).map(self::session).transpose()?,
@@ -51,26 +51,26 @@ impl GivenProof {
     ///
     /// # Errors
     /// The id or the secret is missing.
-    pub fn whole(self) -> Result<SessionProof, ServiceApiError> {
+    pub fn whole(self) -> Result<SessionProof, HttpApiError> {
         match self {
             Self { session: Some(session), secret: Some(secret) } => Ok(SessionProof { session, secret }),
-            Self { .. } => Err(ServiceApiError::bad(format!(
+            Self { .. } => Err(HttpApiError::bad(format!(
                 "session and secret are needed, as registering returned them: in the body, or as the headers {SESSION} and {SECRET}"
             ))),
         }
     }
 }
 
-fn session(text: &str) -> Result<SessionId, ServiceApiError> {
+fn session(text: &str) -> Result<SessionId, HttpApiError> {
     let id = text.parse().ok().filter(|id| *id != 0);
     id.map(SessionId)
-        .ok_or_else(|| ServiceApiError::bad(format!("session is {text:?}; it must be a session's number")))
+        .ok_or_else(|| HttpApiError::bad(format!("session is {text:?}; it must be a session's number")))
 }
 
-fn secret(text: &str) -> Result<[u8; 16], ServiceApiError> {
+fn secret(text: &str) -> Result<[u8; 16], HttpApiError> {
     let is_hex = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     let number = Some(text).filter(|_| is_hex).and_then(|text| u128::from_str_radix(text, 16).ok());
-    number.map(u128::to_be_bytes).ok_or_else(|| ServiceApiError::bad("secret must be 32 hexadecimal digits"))
+    number.map(u128::to_be_bytes).ok_or_else(|| HttpApiError::bad("secret must be 32 hexadecimal digits"))
 }
 
 /// Formats a secret as 32 hexadecimal digits.
@@ -86,7 +86,7 @@ impl ServiceApi {
         session: SessionId,
         consistency: Consistency,
         want_attached: bool,
-    ) -> Result<SessionInfo, ServiceApiError> {
+    ) -> Result<SessionInfo, HttpApiError> {
         let query = Query::Session { session, want_attached };
         match self.read(caller, query, consistency).await? {
             MemberReply::Answer { answer: QueryReply::Session(info), .. } => Ok(info),
@@ -100,7 +100,7 @@ impl ServiceApi {
         &self,
         caller: &Caller,
         proof: SessionProof,
-    ) -> Result<SessionInfo, ServiceApiError> {
+    ) -> Result<SessionInfo, HttpApiError> {
         let known = self.session(caller, proof.session, Consistency::Serializable, false).await;
         if let Ok(info) = known
             && secrets_match(&info.secret, &proof.secret)
@@ -112,16 +112,12 @@ impl ServiceApi {
             return Ok(info);
         }
         let text = format!("the secret is not that of session {}; only who registered has it", proof.session);
-        Err(ServiceApiError::new(StatusCode::FORBIDDEN, "denied", text))
+        Err(HttpApiError::new(StatusCode::FORBIDDEN, "denied", text))
     }
 
     /// Sends a keep-alive. Returns for how many milliseconds the session stays alive, counted from when the
     /// request was sent.
-    pub(super) async fn keep_alive(
-        &self,
-        caller: &Caller,
-        session: SessionId,
-    ) -> Result<u64, ServiceApiError> {
+    pub(super) async fn keep_alive(&self, caller: &Caller, session: SessionId) -> Result<u64, HttpApiError> {
         match self.ask(caller, MemberRequest::RenewLease { session }).await? {
             MemberReply::Alive { valid_for_ms } => Ok(valid_for_ms),
             _ => Err(unexpected()),

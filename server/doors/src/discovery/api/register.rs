@@ -5,12 +5,12 @@
 //! chooses the secret itself can also repeat the first request, for example after it lost the response: the
 //! secret identifies the session.
 
+use super::ServiceApi;
 use super::body::{self, Time};
-use super::error::ServiceApiError;
 use super::parameters::{self, PathParameters};
 use super::proof::{self, GivenProof, SessionProof};
-use super::{ServiceApi, as_json, unexpected};
 use crate::discovery::table::RECORD_BYTES_MAX;
+use crate::http_api::{HttpApiError, as_json, unexpected};
 use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
@@ -94,21 +94,21 @@ async fn put(
     options: Asked,
     headers: &HeaderMap,
     body: Body,
-) -> Result<Response, ServiceApiError> {
+) -> Result<Response, HttpApiError> {
     let (service, instance) = &parameters::instance(path)?;
     let replace = options_of(options)?.replace;
     let caller = api.caller(headers)?;
     let registration: Registration = body::read(body, RECORD_BYTES_MAX).await?;
     if let Some(name) = registration.unknown.keys().next() {
-        return Err(ServiceApiError::bad(registry::unknown_field(name, &["ttl", "session", "secret"])));
+        return Err(HttpApiError::bad(registry::unknown_field(name, &["ttl", "session", "secret"])));
     }
-    registration.instance.check().map_err(ServiceApiError::bad)?;
+    registration.instance.check().map_err(HttpApiError::bad)?;
     let ttl = ttl(registration.ttl.as_ref())?;
     let given = GivenProof::read(headers, registration.session.as_deref(), registration.secret.as_deref())?;
     let value: Bytes = serde_json::to_vec(&registration.instance).expect("plain data").into();
     if value.len() > RECORD_BYTES_MAX {
         let text = format!("the record has {} bytes; at most {RECORD_BYTES_MAX} are allowed", value.len());
-        return Err(ServiceApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text));
+        return Err(HttpApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text));
     }
     let record = NewRecord { key: registry::key(service, instance).into(), value, replace };
     let kept = match given.session {
@@ -128,15 +128,15 @@ async fn put(
     Ok(as_json(status, &body))
 }
 
-fn options_of(options: Asked) -> Result<Options, ServiceApiError> {
-    let Query(options) = options.map_err(|rejection| ServiceApiError::bad(rejection.body_text()))?;
+fn options_of(options: Asked) -> Result<Options, HttpApiError> {
+    let Query(options) = options.map_err(|rejection| HttpApiError::bad(rejection.body_text()))?;
     Ok(options)
 }
 
-fn ttl(given: Option<&Time>) -> Result<Duration, ServiceApiError> {
+fn ttl(given: Option<&Time>) -> Result<Duration, HttpApiError> {
     let Some(given) = given else { return Ok(TTL) };
     let ttl = given.get().filter(|ttl| (TTL_MIN..=TTL_MAX).contains(ttl));
-    ttl.ok_or_else(|| ServiceApiError::bad("ttl must be a time from 1s to 24h, such as \"15s\" or 15"))
+    ttl.ok_or_else(|| HttpApiError::bad("ttl must be a time from 1s to 24h, such as \"15s\" or 15"))
 }
 
 /// A record to be written.
@@ -161,7 +161,7 @@ async fn register_in_new_session(
     secret: Option<[u8; 16]>,
     ttl: Duration,
     record: &NewRecord,
-) -> Result<StoredRegistration, ServiceApiError> {
+) -> Result<StoredRegistration, HttpApiError> {
     let own = secret.is_some();
     let secret = secret.unwrap_or_else(rand::random);
     let (session, ttl_ms) = open(api, caller, secret, ttl).await?;
@@ -196,7 +196,7 @@ async fn renew(
     caller: &Caller,
     proof: SessionProof,
     record: &NewRecord,
-) -> Result<StoredRegistration, ServiceApiError> {
+) -> Result<StoredRegistration, HttpApiError> {
     let info = api.prove(caller, proof).await?;
     api.keep_alive(caller, proof.session).await?;
     match store_record(api, caller, proof.session, record).await? {
@@ -209,16 +209,16 @@ async fn renew(
 
 /// Returns the response to a first request for a name that has a registration, if the request's secret did not renew
 /// it. Only a wrong secret or an ended session mean that the name is taken.
-fn not_renewed(refused: ServiceApiError, record: &NewRecord) -> ServiceApiError {
+fn not_renewed(refused: HttpApiError, record: &NewRecord) -> HttpApiError {
     if refused.is(StatusCode::FORBIDDEN) || refused.is_session_gone() { name_taken(record) } else { refused }
 }
 
-fn name_taken(record: &NewRecord) -> ServiceApiError {
+fn name_taken(record: &NewRecord) -> HttpApiError {
     let name = String::from_utf8_lossy(&record.key);
     let text = format!(
         "{name} is registered in another session; it goes when that ends. Choose another name, or take it over with ?replace=true"
     );
-    ServiceApiError::new(StatusCode::CONFLICT, "taken", text)
+    HttpApiError::new(StatusCode::CONFLICT, "taken", text)
 }
 
 async fn open(
@@ -226,7 +226,7 @@ async fn open(
     caller: &Caller,
     secret: [u8; 16],
     ttl: Duration,
-) -> Result<(SessionId, u64), ServiceApiError> {
+) -> Result<(SessionId, u64), HttpApiError> {
     let timeout_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
     let open =
         OpenSession { id: SessionId(0), secret, timeout_ms, principal: String::new(), is_lease: false };
@@ -245,7 +245,7 @@ pub(super) async fn write(
     api: &ServiceApi,
     caller: &Caller,
     command: Command,
-) -> Result<(ReplyBody, Revision), ServiceApiError> {
+) -> Result<(ReplyBody, Revision), HttpApiError> {
     match api.ask(caller, MemberRequest::Write(WriteRequest::of(command))).await? {
         MemberReply::Written(reply) => Ok((reply.body, reply.revision)),
         _ => Err(unexpected()),
@@ -268,7 +268,7 @@ async fn store_record(
     caller: &Caller,
     session: SessionId,
     record: &NewRecord,
-) -> Result<RecordStoreResult, ServiceApiError> {
+) -> Result<RecordStoreResult, HttpApiError> {
     let key = || KeyRange::Key(record.key.clone());
     let is = |target| Compare { range: key(), target, op: CompareOp::Equal };
     let put = || {
@@ -331,7 +331,7 @@ async fn delete(
     options: Asked,
     headers: &HeaderMap,
     body: Body,
-) -> Result<Response, ServiceApiError> {
+) -> Result<Response, HttpApiError> {
     let (service, instance) = &parameters::instance(path)?;
     let options = options_of(options)?;
     let caller = api.caller(headers)?;
@@ -360,7 +360,7 @@ async fn delete(
 }
 
 /// Closes the session if no keys or other objects belong to it any more.
-async fn end_if_idle(api: &ServiceApi, caller: &Caller, session: SessionId) -> Result<(), ServiceApiError> {
+async fn end_if_idle(api: &ServiceApi, caller: &Caller, session: SessionId) -> Result<(), HttpApiError> {
     let info = api.session(caller, session, Consistency::Linearizable, true).await;
     match info {
         Ok(info) if info.attached.is_empty() => close(api, caller, session).await,
@@ -378,7 +378,7 @@ mod tests {
     #[test]
     fn a_name_is_not_taken_because_the_member_is_busy() {
         let record = NewRecord { key: "web".into(), value: Bytes::new(), replace: false };
-        let of = |status| not_renewed(ServiceApiError::new(status, "code", "text"), &record);
+        let of = |status| not_renewed(HttpApiError::new(status, "code", "text"), &record);
         assert!(of(StatusCode::FORBIDDEN).is(StatusCode::CONFLICT));
         for status in [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE] {
             assert!(of(status).is(status));

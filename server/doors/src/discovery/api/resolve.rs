@@ -1,6 +1,5 @@
 //! Returns the instances of a service, at once or after a change.
 
-use super::error::ServiceApiError;
 use super::list::{QueryPairs, parse_query as parsed};
 use super::parameters::{self, PathParameters, ServiceQuery};
 use super::response::{InstanceList, InstanceView, ResponseFreshness};
@@ -9,6 +8,7 @@ use crate::ask::pages::PagedRead;
 use crate::discovery::cache::CachedService;
 use crate::discovery::feed;
 use crate::discovery::table::{INSTANCE_BYTES, ServiceTable};
+use crate::http_api::HttpApiError;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
@@ -49,11 +49,11 @@ async fn resolve(
     path: PathParameters<String>,
     pairs: QueryPairs,
     headers: &HeaderMap,
-) -> Result<Response, ServiceApiError> {
+) -> Result<Response, HttpApiError> {
     let service = &parameters::service(path)?;
     let asked = parsed(pairs)?;
     if !asked.start_after.is_empty() {
-        return Err(ServiceApiError::bad("start_after is for the list of services"));
+        return Err(HttpApiError::bad("start_after is for the list of services"));
     }
     let caller = api.caller(headers)?;
     let mut copy = remote::account().charge(MemoryUse::Standing, 0);
@@ -80,7 +80,7 @@ async fn find<'a>(
     service: &str,
     asked: &ServiceQuery,
     copy: &mut Charge,
-) -> Result<(CachedService, Option<SemaphorePermit<'a>>), ServiceApiError> {
+) -> Result<(CachedService, Option<SemaphorePermit<'a>>), HttpApiError> {
     if asked.linearizable {
         return Ok((confirmed(api, caller, service, copy).await?, None));
     }
@@ -100,7 +100,7 @@ async fn find<'a>(
 }
 
 /// Refuses data that is older than what the client has already seen.
-fn not_older(found: CachedService, after: Revision) -> Result<CachedService, ServiceApiError> {
+fn not_older(found: CachedService, after: Revision) -> Result<CachedService, HttpApiError> {
     if found.revision >= after {
         return Ok(found);
     }
@@ -108,7 +108,7 @@ fn not_older(found: CachedService, after: Revision) -> Result<CachedService, Ser
         "this member has everything up to revision {}, which is before {after}; ask another one, or retry",
         found.revision
     );
-    Err(ServiceApiError::new(StatusCode::SERVICE_UNAVAILABLE, "behind", text))
+    Err(HttpApiError::new(StatusCode::SERVICE_UNAVAILABLE, "behind", text))
 }
 
 /// Reads a service with a linearizable read.
@@ -117,7 +117,7 @@ async fn confirmed(
     caller: &Caller,
     service: &str,
     copy: &mut Charge,
-) -> Result<CachedService, ServiceApiError> {
+) -> Result<CachedService, HttpApiError> {
     let range = KeyRange::prefix(registry::prefix(service).as_bytes());
     let mut pages =
         PagedRead::of(RangeQuery::of(range), Consistency::Linearizable).within(feed::READ_MS).restartable();
@@ -126,7 +126,7 @@ async fn confirmed(
         // Reads that waited here with their earlier pages could wait for each other.
         let bytes = page.reply.records.iter().map(|record| INSTANCE_BYTES + record.value.len()).sum();
         if !remote::account().has_room_for_stream(bytes) {
-            return Err(ServiceApiError::full("instances in linearizable reads for --memory-limit-bytes"));
+            return Err(HttpApiError::full("instances in linearizable reads for --memory-limit-bytes"));
         }
         copy.add(bytes);
         table.add_page(page);
@@ -162,13 +162,13 @@ async fn one(
     path: PathParameters<(String, String)>,
     pairs: QueryPairs,
     headers: &HeaderMap,
-) -> Result<Response, ServiceApiError> {
+) -> Result<Response, HttpApiError> {
     let (service, instance) = &parameters::instance(path)?;
     let asked = parsed(pairs)?;
     let only =
         ServiceQuery { linearizable: asked.linearizable, after: asked.after, ..ServiceQuery::default() };
     if asked != only {
-        return Err(ServiceApiError::bad("one instance is asked for with consistency and after alone"));
+        return Err(HttpApiError::bad("one instance is asked for with consistency and after alone"));
     }
     let caller = api.caller(headers)?;
     let mut copy = remote::account().charge(MemoryUse::Standing, 0);
@@ -176,7 +176,7 @@ async fn one(
 
     let Some(entry) = found.instances.get(instance) else {
         let text = format!("{service} has no instance {instance:?}; it was not registered, or is gone");
-        return Err(ServiceApiError::new(StatusCode::NOT_FOUND, "not_found", text));
+        return Err(HttpApiError::new(StatusCode::NOT_FOUND, "not_found", text));
     };
     let stand = ResponseFreshness { revision: found.revision, age: found.age };
     let (revision, age_ms) = (stand.revision.get(), stand.age_ms());

@@ -1,7 +1,7 @@
 //! JSON form of instances in responses.
 
-use super::as_json;
 use crate::discovery::table::InstanceEntry;
+use crate::http_api::as_json;
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::Response;
 use oarlock_proto::registry::Instance;

@@ -12,7 +12,6 @@
 //! service changes faster than a client reads, the client gets only the latest state of each instance, so a
 //! slow client costs no memory.
 
-use super::error::ServiceApiError;
 use super::list::{QueryPairs, parse_query as parsed};
 use super::parameters::{self, PathParameters, ServiceQuery};
 use super::response::{InstanceList, InstanceView, ResponseFreshness};
@@ -20,6 +19,7 @@ use super::{ServiceApi, response_room};
 use crate::discovery::cache::CachedService;
 use crate::discovery::filter::Filter;
 use crate::discovery::roster::{Roster, RosterChange};
+use crate::http_api::HttpApiError;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
@@ -49,19 +49,19 @@ pub(super) async fn begin(
     path: PathParameters<String>,
     pairs: QueryPairs,
     headers: &HeaderMap,
-) -> Result<Response, ServiceApiError> {
+) -> Result<Response, HttpApiError> {
     let service = parameters::service(path)?;
     let asked = parsed(pairs)?;
     let only = ServiceQuery { filter: asked.filter.clone(), after: asked.after, ..ServiceQuery::default() };
     if asked != only {
-        return Err(ServiceApiError::bad("a stream takes health, tag and after alone"));
+        return Err(HttpApiError::bad("a stream takes health, tag and after alone"));
     }
     let caller = api.caller(headers)?;
     let seen = last_id(headers)?.unwrap_or(asked.after);
     let cache = api.cache().await?;
     if !cache.reach(seen, Instant::now() + CATCH_UP).await {
         let text = format!("this member has not reached revision {seen} yet; ask another one, or retry");
-        return Err(ServiceApiError::new(StatusCode::SERVICE_UNAVAILABLE, "behind", text));
+        return Err(HttpApiError::new(StatusCode::SERVICE_UNAVAILABLE, "behind", text));
     }
     let found = cache.service(&service)?;
     let mut teller = ServiceEventStream {
@@ -80,10 +80,10 @@ pub(super) async fn begin(
     Ok(Sse::new(teller.run()).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)).into_response())
 }
 
-fn last_id(headers: &HeaderMap) -> Result<Option<Revision>, ServiceApiError> {
+fn last_id(headers: &HeaderMap) -> Result<Option<Revision>, HttpApiError> {
     let Some(id) = headers.get("last-event-id") else { return Ok(None) };
     let id = id.to_str().ok().and_then(|id| id.trim().parse().ok()).map(Revision);
-    id.map(Some).ok_or_else(|| ServiceApiError::bad("Last-Event-ID must be the id of an event, a number"))
+    id.map(Some).ok_or_else(|| HttpApiError::bad("Last-Event-ID must be the id of an event, a number"))
 }
 
 struct ServiceEventStream {
@@ -136,7 +136,7 @@ impl ServiceEventStream {
     }
 
     /// Checks that the member still serves, and that the caller may still read.
-    async fn check(&self) -> Result<(), ServiceApiError> {
+    async fn check(&self) -> Result<(), HttpApiError> {
         self.api.cache().await?;
         let range = KeyRange::prefix(registry::prefix(&self.service).as_bytes());
         self.api.check_read(&self.caller, range).await

@@ -1,12 +1,12 @@
-//! Error responses of the HTTP API: a status, and a JSON object with a message and a code.
+//! Error responses of the HTTP APIs: a status, and a JSON object with a message and a code.
 
 use super::as_json;
-use crate::discovery::cache::RegistryFull;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use oarlock_node::request::Refusal;
 use oarlock_types::Rejection;
 use oarlock_types::auth::AuthRejection;
+use oarlock_types::lock::LockRejection;
 use serde_json::json;
 
 /// Value of `Retry-After` in seconds, for errors that are temporary.
@@ -14,13 +14,13 @@ const RETRY_AFTER: u32 = 1;
 
 /// An error response, with a message for people and a code for programs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServiceApiError {
+pub struct HttpApiError {
     status: StatusCode,
     code: &'static str,
     text: String,
 }
 
-impl ServiceApiError {
+impl HttpApiError {
     /// Creates an error response.
     pub fn new(status: StatusCode, code: &'static str, text: impl Into<String>) -> Self {
         Self { status, code, text: text.into() }
@@ -35,6 +35,27 @@ impl ServiceApiError {
     pub fn full(what: &str) -> Self {
         let text = format!("too many {what} at this member already; ask another one, or retry after a pause");
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "full", text)
+    }
+
+    /// Creates a response for a write that may have happened.
+    pub fn outcome_unknown(text: String) -> Self {
+        Self::new(StatusCode::GATEWAY_TIMEOUT, OUTCOME_UNKNOWN, text)
+    }
+
+    /// Appends advice to the message.
+    #[must_use]
+    pub fn with_remedy(self, remedy: &str) -> Self {
+        Self { text: format!("{}. {remedy}", self.text), ..self }
+    }
+
+    /// Returns whether the same request may succeed after a pause.
+    pub fn is_temporary(&self) -> bool {
+        self.passes() || self.is(StatusCode::GATEWAY_TIMEOUT)
+    }
+
+    /// Returns whether the request failed because another claim has the lock.
+    pub fn is_lock_taken(&self) -> bool {
+        self.code == TAKEN
     }
 
     /// Returns whether the request failed because its session has ended.
@@ -63,9 +84,10 @@ impl ServiceApiError {
 }
 
 const SESSION_GONE: &str = "session_gone";
+const TAKEN: &str = "taken";
 const OUTCOME_UNKNOWN: &str = "unknown";
 
-impl From<Refusal> for ServiceApiError {
+impl From<Refusal> for HttpApiError {
     fn from(refusal: Refusal) -> Self {
         let (status, code) = match &refusal {
             Refusal::Rejected(rejection) => return rejected(rejection),
@@ -90,16 +112,9 @@ impl From<Refusal> for ServiceApiError {
     }
 }
 
-impl From<RegistryFull> for ServiceApiError {
-    fn from(_: RegistryFull) -> Self {
-        let text = "the registry does not fit into this member's memory; remove instances, or raise --memory-limit-bytes";
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "full", text)
-    }
-}
-
-fn rejected(rejection: &Rejection) -> ServiceApiError {
+fn rejected(rejection: &Rejection) -> HttpApiError {
     if let Some(message) = crate::auth::unknown_certificate_user(rejection) {
-        return ServiceApiError::new(StatusCode::UNAUTHORIZED, "unauthenticated", message);
+        return HttpApiError::new(StatusCode::UNAUTHORIZED, "unauthenticated", message);
     }
     let (status, code) = match rejection {
         Rejection::Auth(AuthRejection::NoToken | AuthRejection::Stale | AuthRejection::Failed) => {
@@ -108,12 +123,17 @@ fn rejected(rejection: &Rejection) -> ServiceApiError {
         Rejection::Auth(_) | Rejection::Denied(_) => (StatusCode::FORBIDDEN, "denied"),
         Rejection::SessionNotFound { .. } => (StatusCode::GONE, SESSION_GONE),
         Rejection::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
+        Rejection::Fenced { .. } => (StatusCode::PRECONDITION_FAILED, "fenced"),
+        Rejection::KeyExists { .. } => (StatusCode::PRECONDITION_FAILED, "exists"),
+        Rejection::Lock(LockRejection::Busy { .. }) => (StatusCode::CONFLICT, TAKEN),
+        Rejection::Lock(LockRejection::QueueFull { .. }) => (StatusCode::TOO_MANY_REQUESTS, "busy"),
+        Rejection::Paused => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
         _ => (StatusCode::CONFLICT, "refused"),
     };
-    ServiceApiError::new(status, code, rejection.to_string())
+    HttpApiError::new(status, code, rejection.to_string())
 }
 
-impl IntoResponse for ServiceApiError {
+impl IntoResponse for HttpApiError {
     fn into_response(self) -> Response {
         let passes = self.passes();
         let mut response = as_json(self.status, &self.json());
@@ -131,11 +151,11 @@ mod tests {
 
     #[test]
     fn what_passes_says_when_to_retry() {
-        let busy = ServiceApiError::from(Refusal::Busy { queue: "mailbox" }).into_response();
+        let busy = HttpApiError::from(Refusal::Busy { queue: "mailbox" }).into_response();
         assert_eq!(busy.status(), StatusCode::TOO_MANY_REQUESTS);
         assert_eq!(busy.headers()[header::RETRY_AFTER], "1");
-        assert!(ServiceApiError::bad("x").into_response().headers().get(header::RETRY_AFTER).is_none());
+        assert!(HttpApiError::bad("x").into_response().headers().get(header::RETRY_AFTER).is_none());
         let gone = Refusal::Rejected(Rejection::SessionNotFound { session: SessionId(1) });
-        assert!(ServiceApiError::from(gone).is_session_gone());
+        assert!(HttpApiError::from(gone).is_session_gone());
     }
 }
