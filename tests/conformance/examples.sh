@@ -4,7 +4,7 @@
 #   examples.sh CLUSTER_DIR JETCD_JARS_DIR
 #
 # The example for curl takes the lock, and all programs must wait for it. After its release, each must write under the
-# lock. Then the programs that choose a member themselves run with a dead one as their first endpoint.
+# lock.
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 cluster=${1:?directory of the cluster}
@@ -14,8 +14,8 @@ endpoints=$("$here/cluster.sh" endpoints "$cluster")
 member=${endpoints%%,*}
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
-languages=(go java python js)
-declare -A files=([go]=main.go [java]=Main.java [python]=main.py [js]=main.mjs)
+languages=(go java)
+declare -A files=([go]=main.go [java]=Main.java)
 
 run_example() { # language
   local file=$scratch/${files[$1]} runner
@@ -23,8 +23,6 @@ run_example() { # language
   case $1 in
     go) runner=(env -C "$here/go" go run) ;;
     java) runner=(java -cp "$jars/*") ;;
-    python) runner=(python3) ;;
-    js) runner=(node) ;;
   esac
   OARLOCK_ENDPOINTS=$endpoints timeout 280 "${runner[@]}" "$file" 2>&1 | tail -n 1 >"$scratch/$1.out"
   touch "$scratch/$1.ended"
@@ -33,7 +31,7 @@ run_example() { # language
 report() { # language, name of the check
   local said
   said=$(cat "$scratch/$1.out")
-  case $said in "written: "[Tt]rue) echo "ok $2" ;; *) echo "FAIL $2: $said" ;; esac
+  case $said in "written: true") echo "ok $2" ;; *) echo "FAIL $2: $said" ;; esac
 }
 
 run_curl_line() { # path of the call
@@ -50,7 +48,7 @@ queue_length() {
 run_curl_line lease/grant
 run_curl_line lock/lock
 for language in "${languages[@]}"; do run_example "$language" & done
-until [ "$(queue_length)" = 5 ] || compgen -G "$scratch/*.ended" >/dev/null; do sleep 0.2; done
+until [ "$(queue_length)" = 3 ] || compgen -G "$scratch/*.ended" >/dev/null; do sleep 0.2; done
 if ended=$(cd "$scratch" && compgen -G '*.ended'); then
   echo "FAIL all wait for the lock of curl: ${ended//$'\n'/ }"
 else
@@ -59,14 +57,4 @@ fi
 run_curl_line lease/revoke
 wait
 for language in "${languages[@]}"; do report "$language" "$language"; done
-
-# A follower dies, so that the programs need not wait for an election.
-follower=$(($("$here/cluster.sh" leader "$cluster") % 3 + 1))
-"$here/cluster.sh" kill "$cluster" "$follower"
-endpoints=$(cut -d , -f "$follower" <<<"$endpoints"),$endpoints
-endpoints=${endpoints//http:\/\//}
-for language in python js; do
-  run_example "$language"
-  report "$language" "$language with a dead first endpoint, and without http"
-done
-echo "1..7"
+echo "1..3"

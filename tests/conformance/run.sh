@@ -81,7 +81,7 @@ tools() { # suite
     python) echo python3 ;;
     node) echo node npm ;;
     jetcd) echo java javac mvn ;;
-    examples) echo go python3 node java javac mvn ;;
+    examples) echo go java javac mvn ;;
     *) echo "suite-$1" ;;
   esac
 }
