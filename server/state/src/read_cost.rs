@@ -1,6 +1,7 @@
 //! The cost of reading: one unit for each record, and one for each KiB.
 
-use crate::view::View;
+use crate::record_head::RecordHead;
+use crate::view::{View, VisitHead};
 use bytes::Bytes;
 use std::cell::Cell;
 use std::ops::ControlFlow;
@@ -62,6 +63,17 @@ impl View for MeteredView<'_> {
         self.view.scan(from, to, reverse, &mut |key, value| {
             self.note(key, value);
             visit(key, value)
+        });
+    }
+
+    fn head(&self, key: &[u8]) -> Option<RecordHead> {
+        self.view.head(key).inspect(|head| self.note(key, &head.bytes))
+    }
+
+    fn scan_heads(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitHead<'_>) {
+        self.view.scan_heads(from, to, reverse, &mut |key, head| {
+            self.note(key, &head.bytes);
+            visit(key, head)
         });
     }
 }

@@ -1,6 +1,7 @@
 //! The ordered map of bytes that the machine reads, and the mutations that it returns.
 
 use crate::keys::Space;
+use crate::record_head::RecordHead;
 use bytes::Bytes;
 use oarlock_types::event::Event;
 use std::collections::BTreeMap;
@@ -23,7 +24,21 @@ pub trait View {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     );
+
+    /// Like [`get`](Self::get), but may omit the large value of a key or znode. A view that wraps another one passes the
+    /// call on, or else all values are read.
+    fn head(&self, key: &[u8]) -> Option<RecordHead> {
+        self.get(key).map(RecordHead::from)
+    }
+
+    /// Like [`scan`](Self::scan), but may omit the large values of keys and znodes.
+    fn scan_heads(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitHead<'_>) {
+        self.scan(from, to, reverse, &mut |key, record| visit(key, &record.clone().into()));
+    }
 }
+
+/// Callback for the full key and the head of a record. Returns whether to continue.
+pub type VisitHead<'v> = dyn FnMut(&[u8], &RecordHead) -> ControlFlow<()> + 'v;
 
 /// Visits the records of a space in order, up to the first error.
 pub(crate) fn try_scan<E>(

@@ -131,6 +131,8 @@ pub enum Gate {
     LostLogins,
     /// Members that keep their clients only while they are current.
     CurrentMembers,
+    /// Links to large values that have the hash of their record.
+    HashedLinks,
 }
 
 impl Gate {
@@ -168,7 +170,7 @@ impl Gate {
             | Self::ZnodeRestore
             | Self::SessionOrigin
             | Self::ValuesStoredOnce => ReleaseLevel(5),
-            Self::LostLogins | Self::CurrentMembers => ReleaseLevel(6),
+            Self::LostLogins | Self::HashedLinks | Self::CurrentMembers => ReleaseLevel(6),
         }
     }
 
@@ -206,6 +208,7 @@ impl Gate {
             Self::ZnodeRestore => "a restore of znodes",
             Self::SessionOrigin => "the address of a ZooKeeper client",
             Self::ValuesStoredOnce => "a large value that is stored once",
+            Self::HashedLinks => "a large value that is replaced without being read",
             Self::LostLogins => "the end of logins from a lost history",
             Self::CurrentMembers => "a member that sends its clients away while it is behind",
             Self::AnchoredRecovery => "a recovery that begins with a pause",

@@ -2,8 +2,11 @@
 
 use crate::storage::rocks::{RocksBase, RocksOptions};
 use crate::storage::table_damage::DamageAlarm;
-use crate::storage::{BaseStore, StorageError, StorageResult, VisitRecord, WriteBatch};
+use crate::storage::{
+    BaseStore, NeedsValue, StorageError, StorageResult, VisitRecord, VisitStoredHead, WriteBatch,
+};
 use bytes::Bytes;
+use oarlock_state::RecordHead;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -115,6 +118,18 @@ impl BaseStore for ReplaceableStore {
     }
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitRecord<'_>) -> StorageResult<()> {
         self.with(|store| store.scan(from, to, reverse, visit))
+    }
+    fn head(&self, key: &[u8]) -> StorageResult<Option<RecordHead>> {
+        self.with(|store| store.head(key))
+    }
+    fn scan_heads(
+        &self,
+        range: (&[u8], &[u8]),
+        reverse: bool,
+        needs_value: &NeedsValue<'_>,
+        visit: &mut VisitStoredHead<'_>,
+    ) -> StorageResult<()> {
+        self.with(|store| store.scan_heads(range, reverse, needs_value, visit))
     }
     fn write(&self, batch: &mut WriteBatch<'_>) -> StorageResult<()> {
         self.with(|store| store.write(batch))

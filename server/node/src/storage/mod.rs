@@ -15,6 +15,7 @@
 //! disk](StorageError::is_full) outside of the log. The log [reserves](LogStore::reserve) its space before it writes.
 
 use bytes::Bytes;
+use oarlock_state::{OmittedValue, RecordHead};
 use raft::eraftpb::{Entry, HardState};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -231,6 +232,12 @@ const SYNC_BYTES: u64 = 1 << 20;
 /// Callback for a record's key and value. Returns whether to continue.
 pub type VisitRecord<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
 
+/// Callback for a record's key, and for the two parts of its [`RecordHead`]. Returns whether to continue.
+pub type VisitStoredHead<'v> = dyn FnMut(&[u8], &[u8], Option<OmittedValue>) -> ControlFlow<()> + 'v;
+
+/// Function that gets the key of a large value, and returns true if a scan has to read that value.
+pub type NeedsValue<'n> = dyn Fn(&[u8]) -> bool + 'n;
+
 /// Changes in ascending order of their keys. A value of `None` removes the key.
 pub type WriteBatch<'b> = dyn Iterator<Item = (Bytes, Option<Bytes>)> + 'b;
 
@@ -246,6 +253,20 @@ pub trait BaseStore: Send + Sync + 'static {
     /// Calls `visit` for the records in `[from, to)`, in ascending or descending order, until it breaks. A key that is
     /// written meanwhile appears as it was before or after that write.
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitRecord<'_>) -> StorageResult<()>;
+    /// Like [`get`](Self::get), but may omit the large value of a key or znode, if the store has the event with that value.
+    fn head(&self, key: &[u8]) -> StorageResult<Option<RecordHead>> {
+        Ok(self.get(key)?.map(RecordHead::from))
+    }
+    /// Like [`scan`](Self::scan), but may omit the values that [`head`](Self::head) omits, unless they are needed.
+    fn scan_heads(
+        &self,
+        (from, to): (&[u8], &[u8]),
+        reverse: bool,
+        _needs_value: &NeedsValue<'_>,
+        visit: &mut VisitStoredHead<'_>,
+    ) -> StorageResult<()> {
+        self.scan(from, to, reverse, &mut |key, record| visit(key, record, None))
+    }
     /// Writes a batch atomically and durably.
     ///
     /// # Errors

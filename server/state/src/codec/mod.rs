@@ -225,7 +225,7 @@ impl<'a> RecordReader<'a> {
     }
 
     /// Number of bytes that are left.
-    fn left(&self) -> usize {
+    pub(crate) fn left(&self) -> usize {
         self.record.len() - self.at
     }
 

@@ -1,8 +1,41 @@
 //! The stored state below the changes of an entry, without the span that the entry has cleared.
 
-use crate::view::{ClearedSpan, View};
+use crate::record_head::RecordHead;
+use crate::view::{ClearedSpan, View, VisitHead};
 use bytes::Bytes;
 use std::ops::ControlFlow;
+
+/// Callback for the full key of a record, and the record in one of its [forms](RecordForm).
+pub(super) type VisitForm<'v, R> = dyn FnMut(&[u8], &R) -> ControlFlow<()> + 'v;
+
+/// The form in which a scan passes records: whole, or as heads.
+pub(super) trait RecordForm {
+    /// Scans a view for records of this form.
+    fn scan(view: &dyn View, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitForm<'_, Self>);
+
+    /// Visits a whole record in this form.
+    fn visit(key: &[u8], whole: &Bytes, visit: &mut VisitForm<'_, Self>) -> ControlFlow<()>;
+}
+
+impl RecordForm for Bytes {
+    fn scan(view: &dyn View, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitForm<'_, Self>) {
+        view.scan(from, to, reverse, visit);
+    }
+
+    fn visit(key: &[u8], whole: &Bytes, visit: &mut VisitForm<'_, Self>) -> ControlFlow<()> {
+        visit(key, whole)
+    }
+}
+
+impl RecordForm for RecordHead {
+    fn scan(view: &dyn View, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitForm<'_, Self>) {
+        view.scan_heads(from, to, reverse, visit);
+    }
+
+    fn visit(key: &[u8], whole: &Bytes, visit: &mut VisitForm<'_, Self>) -> ControlFlow<()> {
+        visit(key, &whole.clone().into())
+    }
+}
 
 /// A view in which one span may be hidden.
 pub(crate) struct StateBelow<'v> {
@@ -12,18 +45,29 @@ pub(crate) struct StateBelow<'v> {
 
 impl View for StateBelow<'_> {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
-        let is_hidden = self.cleared.as_ref().is_some_and(|cleared| cleared.contains(key));
-        if is_hidden { None } else { self.view.get(key) }
+        if self.is_hidden(key) { None } else { self.view.get(key) }
     }
 
-    fn scan(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        reverse: bool,
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) {
-        let Some(cleared) = &self.cleared else { return self.view.scan(from, to, reverse, visit) };
+    fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitForm<'_, Bytes>) {
+        self.scan_form(from, to, reverse, visit);
+    }
+
+    fn head(&self, key: &[u8]) -> Option<RecordHead> {
+        if self.is_hidden(key) { None } else { self.view.head(key) }
+    }
+
+    fn scan_heads(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitHead<'_>) {
+        self.scan_form(from, to, reverse, visit);
+    }
+}
+
+impl StateBelow<'_> {
+    fn is_hidden(&self, key: &[u8]) -> bool {
+        self.cleared.as_ref().is_some_and(|cleared| cleared.contains(key))
+    }
+
+    fn scan_form<R: RecordForm>(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitForm<'_, R>) {
+        let Some(cleared) = &self.cleared else { return R::scan(self.view, from, to, reverse, visit) };
         let mut parts = [(from, to.min(&cleared.from[..])), (from.max(&cleared.to[..]), to)];
         if reverse {
             parts.reverse();
@@ -31,7 +75,7 @@ impl View for StateBelow<'_> {
         let mut flow = ControlFlow::Continue(());
         for (from, to) in parts {
             if from < to && flow.is_continue() {
-                self.view.scan(from, to, reverse, &mut |key, value| {
+                R::scan(self.view, from, to, reverse, &mut |key, value| {
                     flow = visit(key, value);
                     flow
                 });
@@ -41,24 +85,24 @@ impl View for StateBelow<'_> {
 }
 
 /// Merges the view's records and the overlay's in order; where both have a key, the overlay's value counts.
-pub(super) fn merge<'a>(
+pub(super) fn merge<'a, R: RecordForm>(
     view: &dyn View,
     from: &[u8],
     to: &[u8],
     reverse: bool,
     own: impl Iterator<Item = (&'a Bytes, Option<&'a Bytes>)>,
-    visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    visit: &mut VisitForm<'_, R>,
 ) {
     let mut own = own.peekable();
     let mut stopped = false;
-    view.scan(from, to, reverse, &mut |key, value| {
+    R::scan(view, from, to, reverse, &mut |key, value| {
         let mut hidden = false;
         while let Some((own_key, new)) = own
             .next_if(|(own_key, _)| if reverse { own_key.as_ref() >= key } else { own_key.as_ref() <= key })
         {
             hidden |= own_key.as_ref() == key;
             if let Some(new) = new
-                && visit(own_key, new).is_break()
+                && R::visit(own_key, new, visit).is_break()
             {
                 stopped = true;
                 return ControlFlow::Break(());
@@ -75,7 +119,7 @@ pub(super) fn merge<'a>(
     }
     for (key, new) in own {
         if let Some(new) = new
-            && visit(key, new).is_break()
+            && R::visit(key, new, visit).is_break()
         {
             return;
         }

@@ -10,12 +10,13 @@
 //! 3. [`EntryOverlay::record`] makes the event of that position, from which the history records follow.
 
 use crate::digest::DigestSum;
-use crate::entry::below::{StateBelow, merge};
+use crate::entry::below::{RecordForm, StateBelow, VisitForm, merge};
 use crate::entry::changed_records::{ChangedRecord, ChangedRecords};
 use crate::entry::counters::Counters;
 use crate::entry::record_value::{RecordSummary, RecordValue};
 use crate::keys::{self, Space, StoredSpan};
-use crate::view::{ClearedSpan, Mutation, View, history_records};
+use crate::record_head::RecordHead;
+use crate::view::{ClearedSpan, Mutation, View, VisitHead, history_records};
 use bytes::Bytes;
 use oarlock_types::event::SessionChange;
 use oarlock_types::event::{Cause, Event, EventKind, EventUsers, Keyspace, UserName};
@@ -269,7 +270,7 @@ impl<'v> EntryOverlay<'v> {
 
     /// Removes a record that counts for no quota, and whose value must not stay in memory.
     pub(crate) fn delete_large(&mut self, key: Bytes) {
-        let old = self.get(&key).map(|stored| RecordSummary::new(&key, &stored, QuotaAmounts::default()));
+        let old = self.head(&key).map(|stored| RecordSummary::new(&key, &stored, QuotaAmounts::default()));
         self.replace_data(key, old, None);
     }
 
@@ -430,24 +431,38 @@ impl<'v> EntryOverlay<'v> {
 
 impl View for EntryOverlay<'_> {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
+        self.own_value(key).unwrap_or_else(|| self.below.get(key))
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitForm<'_, Bytes>) {
+        self.scan_form(from, to, reverse, visit);
+    }
+
+    fn head(&self, key: &[u8]) -> Option<RecordHead> {
+        self.own_value(key).map_or_else(|| self.below.head(key), |value| value.map(RecordHead::from))
+    }
+
+    fn scan_heads(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitHead<'_>) {
+        self.scan_form(from, to, reverse, visit);
+    }
+}
+
+impl EntryOverlay<'_> {
+    /// Returns the value that the entry has given to a key; `None` if the state below has the value.
+    #[inline]
+    fn own_value(&self, key: &[u8]) -> Option<Option<Bytes>> {
         if keys::is_history(key) {
             self.add_history_records();
         }
         let records = self.records.borrow();
-        match records.changed.find(key).map(|number| &records.changed.get(number).new) {
-            Some(RecordValue::Absent) => None,
-            Some(RecordValue::Whole(value)) => Some(value.clone()),
-            Some(RecordValue::Stored(_)) | None => self.below.get(key),
+        match &records.changed.get(records.changed.find(key)?).new {
+            RecordValue::Absent => Some(None),
+            RecordValue::Whole(value) => Some(Some(value.clone())),
+            RecordValue::Stored(_) => None,
         }
     }
 
-    fn scan(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        reverse: bool,
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) {
+    fn scan_form<R: RecordForm>(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitForm<'_, R>) {
         if from >= to {
             return;
         }

@@ -4,6 +4,7 @@
 //! again if the change is undone.
 
 use crate::digest::digest_of;
+use crate::record_head::RecordHead;
 use bytes::Bytes;
 use oarlock_types::quota::QuotaAmounts;
 
@@ -62,7 +63,7 @@ pub(crate) struct RecordSummary {
 }
 
 impl RecordSummary {
-    pub(crate) fn new(full: &[u8], stored: &[u8], amounts: QuotaAmounts) -> Self {
-        Self { hash: digest_of(full, stored).to_le_bytes(), keys: amounts.keys, bytes: amounts.bytes }
+    pub(crate) fn new(full: &[u8], stored: &RecordHead, amounts: QuotaAmounts) -> Self {
+        Self { hash: stored.hash(full).to_le_bytes(), keys: amounts.keys, bytes: amounts.bytes }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::entry::overlay::EntryOverlay;
 use crate::keys;
-use crate::kv::{KeyEntry, KeyRecord};
+use crate::kv::{KeyEntry, KeyHead, KeyRecord};
 use crate::view::View;
 use oarlock_types::command::shown;
 use oarlock_types::etcd_move::EtcdChange;
@@ -66,7 +66,7 @@ pub(super) fn store(overlay: &mut EntryOverlay<'_>, change: &EtcdChange, sub: u3
 }
 
 /// Returns true if etcd can have made this change of a key with this record.
-fn continues(before: Option<&KeyRecord>, change: &EtcdChange) -> bool {
+fn continues(before: Option<&KeyHead>, change: &EtcdChange) -> bool {
     match (change, before) {
         (EtcdChange::Put(put), None) => put.version == 1 && put.create_revision == put.mod_revision,
         (EtcdChange::Put(put), Some(before)) => {

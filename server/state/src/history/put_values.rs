@@ -10,7 +10,7 @@ use crate::kv::KeyRecord;
 use crate::tree::ZnodeRecord;
 use bytes::Bytes;
 use oarlock_types::event::{EventKind, Keyspace};
-use oarlock_types::level::Gate;
+use oarlock_types::level::ReleaseLevel;
 
 /// A value that an event has given to a key or znode.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +53,8 @@ impl PutValue {
     }
 }
 
-/// Returns true if the state with this record of [counters](keys::COUNTERS) may be stored with one copy of a value.
-pub fn may_store_once(counters: &Bytes) -> bool {
-    Counters::decode(counters).is_ok_and(|counters| counters.level.allows(Gate::ValuesStoredOnce))
+/// Returns the release level in a record of [counters](keys::COUNTERS), which decides how a store may keep values. An
+/// unreadable record has the first level.
+pub fn stored_level(counters: &Bytes) -> ReleaseLevel {
+    Counters::decode(counters).map_or(ReleaseLevel::FIRST, |counters| counters.level)
 }

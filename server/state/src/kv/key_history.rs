@@ -87,7 +87,7 @@ impl KeyHistoryReader<'_> {
 
     /// Finds the latest change of a key.
     fn newest(&self, key: Bytes) -> HistoryStep {
-        let at = match kv::get(self.view, &key) {
+        let at = match kv::head(self.view, &key) {
             Some(record) => Some(record.changed),
             None => self.deletion(&key, (Revision(u64::MAX), u32::MAX)),
         };
@@ -128,7 +128,7 @@ impl KeyHistoryReader<'_> {
 /// Returns the first full key of a span.
 fn first(view: &dyn View, from: &[u8], to: &[u8]) -> Option<Bytes> {
     let mut found = None;
-    view.scan(from, to, false, &mut |key, _| {
+    view.scan_heads(from, to, false, &mut |key, _| {
         found = Some(Bytes::copy_from_slice(key));
         ControlFlow::Break(())
     });

@@ -5,6 +5,7 @@ use crate::entry::bytes_arena::BytesArena;
 use crate::entry::overlay::EntryOverlay;
 use crate::entry::record_value::RecordSummary;
 use crate::keys;
+use crate::record_head::RecordHead;
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::{KeyRange, KeyValue, KvPut, Rejection};
@@ -56,23 +57,13 @@ impl KeyRecord {
 
     pub(crate) fn decode(record: &Bytes) -> Self {
         let mut reader = RecordReader::new("key", FORMAT, record);
-        Self {
-            create_revision: Revision(reader.number()),
-            changed: (Revision(reader.number()), reader.number32()),
-            version: reader.number(),
-            owner: SessionId(reader.number()),
-            value: reader.rest(),
-        }
+        let KeyHead { create_revision, changed, version, owner, .. } = KeyHead::read(&mut reader, 0);
+        Self { create_revision, changed, version, owner, value: reader.rest() }
     }
 
     /// Returns the amounts that the key takes of a quota.
     pub(crate) fn quota_amounts(&self, key: &[u8]) -> QuotaAmounts {
-        QuotaAmounts { keys: 1, bytes: (key.len() + self.value.len()) as u64, sessions: 0 }
-    }
-
-    /// Summarizes the record, whose encoding is `stored`.
-    fn summary(&self, full: &[u8], stored: &[u8]) -> RecordSummary {
-        RecordSummary::new(full, stored, self.quota_amounts(&full[1..]))
+        quota_amounts(key, self.value.len())
     }
 
     pub(crate) fn into_key_value(self, key: Bytes) -> KeyValue {
@@ -87,6 +78,49 @@ impl KeyRecord {
     }
 }
 
+/// The record of a key, with the length of its value instead of the value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeyHead {
+    pub(crate) create_revision: Revision,
+    /// Revision and position of the event that made the record.
+    pub(crate) changed: (Revision, u32),
+    pub(crate) version: u64,
+    pub(crate) owner: SessionId,
+    pub(crate) value_bytes: usize,
+}
+
+impl KeyHead {
+    pub(crate) fn decode(stored: &RecordHead) -> Self {
+        Self::read(&mut RecordReader::new("key", FORMAT, &stored.bytes), stored.omitted_bytes())
+    }
+
+    /// Reads the fields before the value.
+    #[inline]
+    fn read(reader: &mut RecordReader<'_>, omitted_bytes: usize) -> Self {
+        Self {
+            create_revision: Revision(reader.number()),
+            changed: (Revision(reader.number()), reader.number32()),
+            version: reader.number(),
+            owner: SessionId(reader.number()),
+            value_bytes: reader.left() + omitted_bytes,
+        }
+    }
+
+    /// Summarizes the record, whose encoding is `stored`.
+    fn summary(&self, full: &[u8], stored: &RecordHead) -> RecordSummary {
+        RecordSummary::new(full, stored, quota_amounts(&full[1..], self.value_bytes))
+    }
+}
+
+fn quota_amounts(key: &[u8], value_bytes: usize) -> QuotaAmounts {
+    QuotaAmounts { keys: 1, bytes: (key.len() + value_bytes) as u64, sessions: 0 }
+}
+
+/// The record of a key, without its value.
+pub(crate) fn head(view: &dyn View, key: &[u8]) -> Option<KeyHead> {
+    view.head(&keys::kv(key)).as_ref().map(KeyHead::decode)
+}
+
 /// The record of a key.
 pub(crate) fn get(view: &dyn View, key: &[u8]) -> Option<KeyRecord> {
     view.get(&keys::kv(key)).map(|record| KeyRecord::decode(&record))
@@ -97,21 +131,23 @@ pub(crate) struct KeyEntry {
     /// The key, as a slice of `full`. A slice of the log entry would keep the whole entry in memory.
     key: Bytes,
     full: Bytes,
-    stored: Option<Bytes>,
-    pub(crate) record: Option<KeyRecord>,
+    stored: Option<RecordHead>,
+    pub(crate) record: Option<KeyHead>,
 }
 
 impl KeyEntry {
-    /// Reads the record of a key.
+    /// Reads the record of a key, if possible without a large value.
     pub(crate) fn look_up(view: &dyn View, key: &Bytes) -> Self {
         let full = keys::kv(key);
-        let stored = view.get(&full);
-        let record = stored.as_ref().map(KeyRecord::decode);
+        let stored = view.head(&full);
+        let record = stored.as_ref().map(KeyHead::decode);
         Self { key: full.slice(1..), full, stored, record }
     }
 
-    fn previous(&self) -> Option<KeyValue> {
-        self.record.clone().map(|record| record.into_key_value(self.key.clone()))
+    /// Returns the key with its value, from the view in which it was looked up.
+    fn previous(&self, view: &dyn View) -> Option<KeyValue> {
+        let whole = self.stored.as_ref()?.read_whole(view, &self.full);
+        Some(KeyRecord::decode(&whole).into_key_value(self.key.clone()))
     }
 
     /// Sets the value and the owner of the key, and makes an event.
@@ -167,7 +203,7 @@ struct KeyToRemove {
 }
 
 impl KeyToRemove {
-    fn new(full: Bytes, stored: &Bytes, record: &KeyRecord) -> Self {
+    fn new(full: Bytes, stored: &RecordHead, record: &KeyHead) -> Self {
         Self { summary: record.summary(&full, stored), full, changed: record.changed, owner: record.owner }
     }
 
@@ -192,17 +228,17 @@ pub(crate) fn put(overlay: &mut EntryOverlay<'_>, put: &KvPut) -> Result<Option<
         (None, true) => return Err(Rejection::KeyNotFound { key: put.key.clone() }),
         (record, _) => record.as_ref(),
     };
-    let value = match kept {
-        Some(record) if put.keep_value => record.value.clone(),
+    let previous = if put.keep_value || put.want_previous { found.previous(overlay) } else { None };
+    let value = match &previous {
+        Some(previous) if put.keep_value => previous.value.clone(),
         Some(_) | None => put.value.clone(),
     };
     let owner = match kept {
         Some(record) if put.keep_owner => record.owner,
         Some(_) | None => owner,
     };
-    let previous = if put.want_previous { found.previous() } else { None };
     found.write(overlay, value, owner);
-    Ok(previous)
+    Ok(if put.want_previous { previous } else { None })
 }
 
 /// Returns the owner if its session exists.
@@ -257,25 +293,25 @@ impl FoundKeys {
     fn search(&mut self, view: &dyn View, range: &KeyRange, limit: u64) {
         if let KeyRange::Key(key) = range {
             let full = keys::kv(key);
-            if let Some(stored) = view.get(&full) {
-                self.add(full, &stored);
+            if let Some(stored) = view.head(&full) {
+                self.add(view, full, &stored);
             }
             return;
         }
 
         let (from, to) = keys::kv_span(range);
         let mut arena = BytesArena::default();
-        view.scan(&from, &to, false, &mut |full, stored| {
-            self.add(arena.copy(full), stored);
+        view.scan_heads(&from, &to, false, &mut |full, stored| {
+            self.add(view, arena.copy(full), stored);
             let is_last = self.count > DELETE_RANGE_KEYS_MAX || self.count as u64 == limit;
             if is_last { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
     }
 
-    fn add(&mut self, full: Bytes, stored: &Bytes) {
-        let record = KeyRecord::decode(stored);
-        let key = KeyToRemove::new(full, stored, &record);
+    fn add(&mut self, view: &dyn View, full: Bytes, stored: &RecordHead) {
+        let key = KeyToRemove::new(full, stored, &KeyHead::decode(stored));
         if self.want_previous && self.previous_bytes as u64 <= RANGE_BYTES_MAX {
+            let record = KeyRecord::decode(&stored.read_whole(view, &key.full));
             let previous = record.into_key_value(key.full.slice(1..));
             self.previous_bytes += previous.key.len() + previous.value.len();
             self.previous.push(previous);

@@ -8,6 +8,7 @@ use crate::keys;
 use crate::kv::KeyRecord;
 use crate::kv::versions::{self, PastLookup, PastPage};
 use crate::read_cost::{BYTES_PER_UNIT, MeteredView, record_cost};
+use crate::record_head::ValuelessView;
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::{KeyRange, KeyValue, RangeQuery, RangeReply, Rejection};
@@ -178,6 +179,7 @@ impl RangeRead {
         past: Option<Revision>,
         left: &mut usize,
     ) -> Option<KeyRange> {
+        let view = if query.keys_only || query.count_only { &ValuelessView(view) } else { view };
         match past {
             None => self.walk_present(view, query, range, left),
             Some(at) => self.walk_past(view, query, range, at, left),

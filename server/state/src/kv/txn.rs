@@ -8,6 +8,7 @@ use crate::keys;
 use crate::kv::range::{self, ReadableRevisions};
 use crate::kv::{self, KeyRecord};
 use crate::kv::{top_records, update, validate};
+use crate::record_head::ValuelessView;
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::{
@@ -171,6 +172,7 @@ fn choose(
 /// Returns true if every key of the range satisfies the comparison. A range without keys compares like one absent key
 /// (etcd's rule).
 fn holds(view: &dyn View, compare: &Compare) -> bool {
+    let view = if matches!(compare.target, CompareTarget::Value(_)) { view } else { &ValuelessView(view) };
     if let CompareTarget::Count(count) = compare.target {
         return count_holds(view, compare, count);
     }

@@ -22,8 +22,9 @@ pub(crate) fn update(
     update: &Update,
 ) -> Result<KvOpReply, Rejection> {
     let found = KeyEntry::look_up(overlay, key);
-    let old = found.record.as_ref().map(|record| &record.value);
-    let value = compute(old, update).map_err(|reason| Rejection::BadValue { key: key.clone(), reason })?;
+    let old = found.previous(overlay).map(|previous| previous.value);
+    let value =
+        compute(old.as_ref(), update).map_err(|reason| Rejection::BadValue { key: key.clone(), reason })?;
     if value.len() > VALUE_BYTES_MAX {
         return Err(Rejection::TooLarge {
             what: "bytes of the value after appending",
@@ -31,7 +32,7 @@ pub(crate) fn update(
             limit: VALUE_BYTES_MAX as u64,
         });
     }
-    if old != Some(&value) {
+    if old.as_ref() != Some(&value) {
         let owner = found.record.as_ref().map_or(SessionId(0), |record| record.owner);
         found.write(overlay, value.clone(), owner);
     }

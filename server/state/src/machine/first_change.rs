@@ -6,7 +6,7 @@
 use crate::codec::damaged;
 use crate::history::events;
 use crate::keys;
-use crate::kv::KeyRecord;
+use crate::kv::KeyHead;
 use crate::machine::Machine;
 use crate::read_cost::MeteredView;
 use crate::view::View;
@@ -44,7 +44,7 @@ fn first_change(
 ) -> Option<Revision> {
     let mut search = FirstChangeSearch { view, since, first: next, left: most, changes: Vec::new() };
     let (from, to) = keys::kv_span(range);
-    view.scan(&from, &to, false, &mut |_, record| search.meet(KeyRecord::decode(record).changed));
+    view.scan_heads(&from, &to, false, &mut |_, head| search.meet(KeyHead::decode(head).changed));
     // Removed keys have a version record each.
     let (from, to) = keys::versions_span(range);
     let from = if let KeyRange::Key(key) = range { keys::version(key, since).to_vec() } else { from };

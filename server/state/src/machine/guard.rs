@@ -28,7 +28,7 @@ pub(super) fn is_current(view: &dyn View, guard: &Guard) -> bool {
         return true;
     }
     let created = match &guard.scope {
-        TokenScope::Key(key) => kv::get(view, key).map(|record| record.create_revision),
+        TokenScope::Key(key) => kv::head(view, key).map(|record| record.create_revision),
         TokenScope::Node(path) => tree::token(view, path),
         TokenScope::Lock(name) => return lock::is_current(view, LockTokenScope::Lock, name, guard.token),
         TokenScope::Election(name) => {

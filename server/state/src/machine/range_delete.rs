@@ -77,9 +77,9 @@ impl RangeDeleteCheck {
             }
             let (from, to) = keys::kv_span(range);
             let mut last = None;
-            view.scan(&from, &to, false, &mut |full, stored| {
+            view.scan_heads(&from, &to, false, &mut |full, head| {
                 self.counted += 1;
-                *left = left.saturating_sub(record_cost(full.len() + stored.len()));
+                *left = left.saturating_sub(record_cost(full.len() + head.bytes.len()));
                 if self.counted <= DELETE_RANGE_KEYS_MAX && *left > 0 {
                     return ControlFlow::Continue(());
                 }

@@ -26,12 +26,12 @@ impl<'a> ClientTree<'a> {
 
     /// Returns the stat of a znode whatever its access list says, to decide whether a watch has missed a change.
     pub fn unchecked_stat(self, path: &[u8]) -> Option<ZnodeStat> {
-        store::znode(self.view, path).map(|znode| self.stat_of(path, &znode))
+        store::head(self.view, path).map(|znode| self.stat_of(path, &znode))
     }
 
     /// Reads the stat of a znode.
     pub fn stat(self, path: &Bytes) -> Result<ZnodeStat, TreeRejection> {
-        Ok(self.stat_of(path, &self.permitted(path, acl::READ)?))
+        Ok(self.stat_of(path, &self.permitted_head(path, acl::READ)?))
     }
 
     /// Reads the stat of a znode for `exists`, which a privilege may permit without the right to read.
@@ -53,7 +53,7 @@ impl<'a> ClientTree<'a> {
 
     /// Reads the access list of a znode. Only a client that may change the list sees the hashes of passwords.
     pub fn acl(self, path: &Bytes) -> Result<TreeReply, TreeRejection> {
-        let znode = self.permitted(path, acl::READ | acl::ADMIN)?;
+        let znode = self.permitted_head(path, acl::READ | acl::ADMIN)?;
         let mut entries = acl::entries(&znode.acl);
         if !acl::permits_at(self.level, &znode.acl, acl::ADMIN, self.identities) {
             entries = entries.into_iter().map(AclEntry::without_hash).collect();
@@ -82,8 +82,21 @@ impl<'a> ClientTree<'a> {
 
     /// Returns a znode on which the client has one of the `wanted` permissions.
     pub(super) fn permitted(self, path: &Bytes, wanted: i32) -> Result<ZnodeRecord, TreeRejection> {
-        let mut znode =
-            store::znode(self.view, path).ok_or_else(|| TreeRejection::NoNode { path: path.clone() })?;
+        self.check_access(path, store::znode(self.view, path), wanted)
+    }
+
+    /// Like [`permitted`](Self::permitted), but large data may be omitted.
+    pub(super) fn permitted_head(self, path: &Bytes, wanted: i32) -> Result<ZnodeRecord, TreeRejection> {
+        self.check_access(path, store::head(self.view, path), wanted)
+    }
+
+    fn check_access(
+        self,
+        path: &Bytes,
+        found: Option<ZnodeRecord>,
+        wanted: i32,
+    ) -> Result<ZnodeRecord, TreeRejection> {
+        let mut znode = found.ok_or_else(|| TreeRejection::NoNode { path: path.clone() })?;
         let is_permitted = if path == permanent::CONFIG {
             znode.acl = Bytes::from_static(acl::READ_ONLY);
             wanted & acl::READ != 0
@@ -115,12 +128,12 @@ impl DescendantCount {
     /// Reads until `budget`, in records plus KiB, is used up. Returns the count once it is complete.
     pub fn advance(&mut self, view: &dyn View, budget: &mut usize) -> Option<u64> {
         let mut next = None;
-        view.scan(&self.from, &self.to, false, &mut |key, record| {
+        view.scan_heads(&self.from, &self.to, false, &mut |key, head| {
             if *budget == 0 {
                 next = Some(Bytes::copy_from_slice(key));
                 return ControlFlow::Break(());
             }
-            *budget = budget.saturating_sub(record_cost(key.len() + record.len()));
+            *budget = budget.saturating_sub(record_cost(key.len() + head.bytes.len()));
             self.count += u64::from(!permanent::is(&key[1..]));
             ControlFlow::Continue(())
         });

@@ -20,7 +20,7 @@ pub(crate) fn execute_for_client(
             create::check_kind(create)?;
             let parent = parent(&create.path)?;
             let acl = acl_to_store(&create.path, &create.acl, identities)?;
-            let above = tree.permitted(&parent, acl::CREATE)?;
+            let above = tree.permitted_head(&parent, acl::CREATE)?;
             create::create_below(overlay, &above, &CreateZnode { acl, ..create.clone() })
         }
         TreeOp::Delete { path, version } => {
@@ -31,14 +31,14 @@ pub(crate) fn execute_for_client(
                     reason: BadTreeRequest::Permanent,
                 });
             }
-            tree.permitted(&parent, acl::DELETE)?;
+            tree.permitted_head(&parent, acl::DELETE)?;
             let znode =
-                store::znode(overlay, path).ok_or_else(|| TreeRejection::NoNode { path: path.clone() })?;
+                store::head(overlay, path).ok_or_else(|| TreeRejection::NoNode { path: path.clone() })?;
             execute::delete(overlay, path, &znode, *version)
         }
         TreeOp::SetData { path, data, is_null, version } => {
             path::validate(path)?;
-            let znode = tree.permitted(path, acl::WRITE)?;
+            let znode = tree.permitted_head(path, acl::WRITE)?;
             execute::set_data(overlay, path, znode, (!is_null).then_some(data), *version)
         }
         TreeOp::SetAcl { path, acl, version } => {
@@ -49,7 +49,7 @@ pub(crate) fn execute_for_client(
         }
         TreeOp::Check { path, version } => {
             path::validate(path)?;
-            execute::check(path, &tree.permitted(path, acl::READ)?, *version)
+            execute::check(path, &tree.permitted_head(path, acl::READ)?, *version)
         }
         TreeOp::Multi(ops) => execute::multi(ops, |op| execute_for_client(overlay, identities, op)),
         // Only the leader removes idle znodes.

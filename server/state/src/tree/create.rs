@@ -19,7 +19,7 @@ pub(super) fn create(overlay: &mut EntryOverlay, create: &CreateZnode) -> Result
         return Err(TreeRejection::SessionExpired { session });
     }
     let parent = create.parent();
-    let above = store::znode(overlay, &parent).ok_or(TreeRejection::NoNode { path: parent })?;
+    let above = store::head(overlay, &parent).ok_or(TreeRejection::NoNode { path: parent })?;
     create_below(overlay, &above, create)
 }
 
@@ -75,7 +75,7 @@ fn path_to_create(
         create.path.clone()
     };
     path::validate(&path)?;
-    if store::znode(overlay, &path).is_some() {
+    if store::head(overlay, &path).is_some() {
         return Err(TreeRejection::NodeExists { path });
     }
     match above.kind {
@@ -107,6 +107,7 @@ fn insert(overlay: &mut EntryOverlay, create: &CreateZnode, path: &Bytes) -> Zno
         kind: create.kind,
         acl: create.acl.clone(),
         data: create.data.clone(),
+        omitted_bytes: 0,
         is_null: create.is_null,
     };
     overlay.replace(layout::znode(path), None, Some(znode.encode()));

@@ -38,7 +38,7 @@ pub(super) fn record(
 ) {
     // The initial state of a permanent znode has no event.
     let supersedes = kind != EventKind::Acl && znode.changed != at && znode.changed.0 != Revision(0);
-    let has_own_data = znode.data.is_empty() || copies_data(overlay, &overlay.counters, znode);
+    let has_own_data = znode.data_bytes() == 0 || copies_data(overlay, &overlay.counters, znode);
     overlay.record(
         at,
         Keyspace::Tree,
@@ -50,18 +50,20 @@ pub(super) fn record(
 
     if overlay.counters.level.allows(Gate::ZnodeRestore) {
         let data = (has_own_data && !znode.is_null).then(|| Bytes::copy_from_slice(&znode.data));
-        let content = ZnodeContent { data, acl, ..znode.content(creates) };
+        let content = ZnodeContent { data, acl, ..znode.null_content(creates) };
         overlay.note_znode(RecordedZnode { content, data_event: (!has_own_data).then_some(znode.changed) });
     }
 }
 
 /// Returns true if the next event of a znode has a copy of its data, because an import has left no event with it.
 ///
-/// All members find the same, since the event with the present data is never reclaimed.
+/// All members find the same, since the event with the present data is never reclaimed. A store omits only data that it
+/// keeps in that event, so the search for the event, which would read the data, is not needed then.
 pub(crate) fn copies_data(view: &dyn View, counters: &Counters, znode: &ZnodeRecord) -> bool {
     let (revision, sub) = znode.changed;
     counters.level.allows(Gate::ZnodeRestore)
         && revision <= counters.compacted
+        && znode.omitted_bytes == 0
         && view.get(&keys::history(revision, sub)).is_none()
 }
 

@@ -25,7 +25,7 @@ pub(crate) fn execute(overlay: &mut EntryOverlay, op: &TreeOp) -> Result<TreeRep
             delete(overlay, path, &znode, *version)
         }
         TreeOp::SetData { path, data, is_null, version } => {
-            let znode = store::existing(overlay, path)?;
+            let znode = store::existing_head(overlay, path)?;
             check_length(path, data, VALUE_BYTES_MAX, BadTreeRequest::DataTooLong)?;
             set_data(overlay, path, znode, (!is_null).then_some(data), *version)
         }
@@ -35,7 +35,7 @@ pub(crate) fn execute(overlay: &mut EntryOverlay, op: &TreeOp) -> Result<TreeRep
             let znode = store::existing(overlay, path)?;
             set_acl(overlay, path, znode, acl, *version)
         }
-        TreeOp::Check { path, version } => check(path, &store::existing(overlay, path)?, *version),
+        TreeOp::Check { path, version } => check(path, &store::existing_head(overlay, path)?, *version),
         TreeOp::Multi(ops) if ops.len() > TXN_OPS_MAX => {
             Err(TreeRejection::BadArguments { path: Bytes::new(), reason: BadTreeRequest::TooManyOperations })
         }
@@ -47,14 +47,14 @@ pub(crate) fn execute(overlay: &mut EntryOverlay, op: &TreeOp) -> Result<TreeRep
 
 /// Removes an ephemeral znode at the end of its owner session, under the caller's transaction.
 pub(crate) fn remove_ephemeral(overlay: &mut EntryOverlay, path: &[u8]) {
-    if let Some(znode) = store::znode(overlay, path) {
+    if let Some(znode) = store::head(overlay, path) {
         remove(overlay, &Bytes::copy_from_slice(path), &znode);
     }
 }
 
 /// The fencing token of a znode: the revision that created it. `None` if it does not exist.
 pub(crate) fn token(view: &dyn View, path: &[u8]) -> Option<Revision> {
-    store::znode(view, path).map(|znode| znode.czxid)
+    store::head(view, path).map(|znode| znode.czxid)
 }
 
 pub(super) fn delete(
@@ -104,6 +104,7 @@ pub(super) fn set_data(
     znode.mtime_log_ms = overlay.log_ms();
     znode.data_changes += 1;
     znode.data = data.cloned().unwrap_or_default();
+    znode.omitted_bytes = 0;
     znode.is_null = data.is_none();
     count(overlay, path, &znode, 1);
     store::replace(overlay, path, Some(&znode));
@@ -178,7 +179,7 @@ pub(super) fn count(overlay: &mut EntryOverlay, path: &[u8], znode: &ZnodeRecord
     }
     let totals = &mut overlay.counters.tree;
     totals.znodes = totals.znodes.saturating_add_signed(sign);
-    totals.bytes = totals.bytes.saturating_add_signed(sign * (path.len() + znode.data.len()) as i64);
+    totals.bytes = totals.bytes.saturating_add_signed(sign * (path.len() + znode.data_bytes()) as i64);
     if let ZnodeKind::Ephemeral(_) = znode.kind {
         totals.ephemerals = totals.ephemerals.saturating_add_signed(sign);
     }
@@ -202,7 +203,7 @@ fn remove(overlay: &mut EntryOverlay, path: &Bytes, znode: &ZnodeRecord) {
     count(overlay, path, znode, -1);
 
     store::remove_child(overlay, parent, name, at.0);
-    let parent_acl = store::znode(overlay, parent).map(|above| above.acl).unwrap_or_default();
+    let parent_acl = store::head(overlay, parent).map(|above| above.acl).unwrap_or_default();
     events::record_children(overlay, parent, &parent_acl);
 }
 
@@ -212,7 +213,7 @@ fn removable(view: &dyn View, path: &Bytes) -> Result<ZnodeRecord, TreeRejection
         let reason = BadTreeRequest::Permanent;
         return Err(TreeRejection::BadArguments { path: path.clone(), reason });
     }
-    store::existing(view, path)
+    store::existing_head(view, path)
 }
 
 fn check_no_children(view: &dyn View, path: &Bytes) -> Result<(), TreeRejection> {

@@ -102,6 +102,7 @@ impl ImportedZnode {
             acl: self.acl,
             is_null: self.data.is_none(),
             data: self.data.unwrap_or_default(),
+            omitted_bytes: 0,
         }
     }
 }

@@ -49,9 +49,12 @@ use oarlock_types::tree::acl;
 
 /// The amounts that the record of a znode takes of a quota. Built-in znodes and the open access list are free.
 pub(crate) fn quota_amounts(path: &[u8], record: &Bytes) -> QuotaAmounts {
-    let znode = records::ZnodeRecord::decode(record);
+    amounts_of(path, &ZnodeRecord::decode(record))
+}
+
+fn amounts_of(path: &[u8], znode: &ZnodeRecord) -> QuotaAmounts {
     let acl_bytes = if acl::is_open(&znode.acl) { 0 } else { znode.acl.len() };
     let (keys, path_bytes) = if permanent::is(path) { (0, 0) } else { (1, path.len()) };
-    let bytes = (path_bytes + znode.data.len() + acl_bytes) as u64;
+    let bytes = (path_bytes + znode.data_bytes() + acl_bytes) as u64;
     QuotaAmounts { keys, bytes, sessions: 0 }
 }

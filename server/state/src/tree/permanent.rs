@@ -45,6 +45,7 @@ pub(crate) fn znode(path: &[u8]) -> Option<ZnodeRecord> {
         kind: ZnodeKind::Persistent,
         acl: Bytes::new(),
         data: Bytes::new(),
+        omitted_bytes: 0,
         is_null: false,
     })
 }

@@ -20,7 +20,7 @@ pub(crate) fn read(
 ) -> Result<TreeReply, TreeRejection> {
     match query {
         TreeQuery::Exists { path } => {
-            let znode = store::existing(view, path)?;
+            let znode = store::existing_head(view, path)?;
             Ok(TreeReply::Exists(znode.stat(&store::counts(view, path))))
         }
         TreeQuery::GetData { path } => {
@@ -29,17 +29,17 @@ pub(crate) fn read(
             Ok(TreeReply::Data { data: znode.data, is_null: znode.is_null, stat })
         }
         TreeQuery::GetAcl { path } => {
-            let znode = store::existing(view, path)?;
+            let znode = store::existing_head(view, path)?;
             let stat = znode.stat(&store::counts(view, path));
             Ok(TreeReply::Acl { acl: znode.acl, stat })
         }
         TreeQuery::GetChildren { path, after, limit, byte_budget } => {
-            let stat = store::existing(view, path)?.stat(&store::counts(view, path));
+            let stat = store::existing_head(view, path)?.stat(&store::counts(view, path));
             let (names, more) = children(view, path, after, NameCollector::new(*limit, *byte_budget));
             Ok(TreeReply::Children { names: names.into(), more, stat })
         }
         TreeQuery::GetAllChildrenNumber { path } => {
-            store::existing(view, path)?;
+            store::existing_head(view, path)?;
             Ok(TreeReply::Count(count_below(view, path)))
         }
         TreeQuery::GetEphemerals { session, prefix, after, limit } => {
@@ -129,7 +129,7 @@ fn idle(view: &dyn View, after: &[u8], now_ms: u64, limit: u64) -> TreeReply {
     view.scan(&from, &to, false, &mut |key, _| candidates.add(&key[1..]));
     let resume_after = candidates.more.then(|| candidates.found.last().cloned()).flatten();
     let nodes = candidates.found.into_iter().filter_map(|path| {
-        let (znode, counts) = (store::znode(view, &path)?, store::counts(view, &path));
+        let (znode, counts) = (store::head(view, &path)?, store::counts(view, &path));
         let idle = znode.is_idle(&counts, now_ms);
         idle.then(|| (path, counts.cversion(), znode.changed.0))
     });

@@ -6,6 +6,7 @@
 
 use crate::codec::outcome::NotStored;
 use crate::codec::{Codec, RecordReader, RecordWriter, RestOfRecord, impl_codec};
+use crate::record_head::RecordHead;
 use bytes::Bytes;
 use oarlock_types::ids::{Revision, SessionId};
 use oarlock_types::tree::subtree::ZnodeContent;
@@ -32,8 +33,10 @@ pub(crate) struct ZnodeRecord {
     pub(crate) kind: ZnodeKind,
     /// Access list.
     pub(crate) acl: Bytes,
-    /// Data.
+    /// Data; empty if it was omitted.
     pub(crate) data: Bytes,
+    /// Length of the data if the store has omitted it, else 0. Such a znode cannot be encoded.
+    pub(crate) omitted_bytes: usize,
     /// The data is null, and not merely empty.
     pub(crate) is_null: bool,
 }
@@ -76,15 +79,26 @@ impl ZnodeRecord {
             }
     }
 
-    /// Bytes of the access list and the data.
+    /// Length of the data, also if it was omitted.
+    pub(crate) fn data_bytes(&self) -> usize {
+        self.data.len() + self.omitted_bytes
+    }
+
+    /// Bytes of the access list and the data, as far as they were read.
     pub(crate) fn content_bytes(&self) -> usize {
         self.acl.len() + self.data.len()
     }
 
     /// The part that a restore brings back, with this number of created children.
     pub(crate) fn content(&self, creates: u64) -> ZnodeContent {
+        assert_eq!(self.omitted_bytes, 0, "the znode was read without its data");
+        ZnodeContent { data: (!self.is_null).then(|| self.data.clone()), ..self.null_content(creates) }
+    }
+
+    /// Like [`content`](Self::content), without the data.
+    pub(crate) fn null_content(&self, creates: u64) -> ZnodeContent {
         ZnodeContent {
-            data: (!self.is_null).then(|| self.data.clone()),
+            data: None,
             acl: self.acl.clone(),
             kind: self.kind,
             creates,
@@ -105,7 +119,7 @@ impl ZnodeRecord {
             cversion: counts.cversion(),
             aversion: shown_version(self.acl_changes),
             ephemeral_owner: self.owner(),
-            data_length: saturated(self.data.len() as u64),
+            data_length: saturated(self.data_bytes() as u64),
             num_children: saturated(counts.children),
         }
     }
@@ -130,6 +144,7 @@ const CHILDREN_FORMAT: u8 = 1;
 impl ZnodeRecord {
     /// Encodes the record.
     pub(crate) fn encode(&self) -> Bytes {
+        assert_eq!(self.omitted_bytes, 0, "the znode was read without its data");
         let capacity = self.acl.len() + self.data.len() + 48;
         let format = if self.is_null {
             ZNODE_FORMAT_OF_NULL
@@ -154,11 +169,16 @@ impl ZnodeRecord {
         let mtime_log_ms = reader.number();
         Self { mtime_log_ms, is_null: format == ZNODE_FORMAT_OF_NULL, ..Self::read(&mut reader) }
     }
+
+    /// Decodes a record whose data may be omitted.
+    pub(crate) fn of_head(head: &RecordHead) -> Self {
+        Self { omitted_bytes: head.omitted_bytes(), ..Self::decode(&head.bytes) }
+    }
 }
 
 impl_codec! { struct ZnodeRecord {
     czxid, changed, ctime_ms, mtime_ms, mtime_log_ms as NotStored, data_changes, acl_changes, kind, acl,
-    is_null as NotStored, data as RestOfRecord,
+    is_null as NotStored, omitted_bytes as NotStored, data as RestOfRecord,
 } }
 
 /// Encodes a kind as one byte and a number, which is 0 for kinds without one.
@@ -235,6 +255,7 @@ mod tests {
             kind: ZnodeKind::Ephemeral(SessionId(8)),
             acl: Bytes::from_static(b"all"),
             data: Bytes::from_static(b"x"),
+            omitted_bytes: 0,
             is_null: false,
         };
         let record = znode.encode();

@@ -3,7 +3,7 @@
 use crate::entry::overlay::EntryOverlay;
 use crate::entry::record_value::RecordSummary;
 use crate::tree::records::{ChildrenRecord, ZnodeRecord};
-use crate::tree::{layout, permanent, quota_amounts};
+use crate::tree::{amounts_of, layout, permanent};
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::ids::Revision;
@@ -17,17 +17,31 @@ pub(crate) fn znode(view: &dyn View, path: &[u8]) -> Option<ZnodeRecord> {
     }
 }
 
+/// Like [`znode`], but large data may be omitted.
+pub(crate) fn head(view: &dyn View, path: &[u8]) -> Option<ZnodeRecord> {
+    match view.head(&layout::znode(path)) {
+        Some(head) => Some(ZnodeRecord::of_head(&head)),
+        None => permanent::znode(path),
+    }
+}
+
 /// The znode that a request names. Rejected if the path is invalid or there is no such znode.
 pub(crate) fn existing(view: &dyn View, path: &Bytes) -> Result<ZnodeRecord, TreeRejection> {
     path::validate(path)?;
     znode(view, path).ok_or_else(|| TreeRejection::NoNode { path: path.clone() })
 }
 
+/// Like [`existing`], but large data may be omitted.
+pub(crate) fn existing_head(view: &dyn View, path: &Bytes) -> Result<ZnodeRecord, TreeRejection> {
+    path::validate(path)?;
+    head(view, path).ok_or_else(|| TreeRejection::NoNode { path: path.clone() })
+}
+
 /// Replaces or removes the record of a znode.
 pub(crate) fn replace(overlay: &mut EntryOverlay, path: &[u8], new: Option<&ZnodeRecord>) {
     let full = layout::znode(path);
-    let old =
-        overlay.get(&full).map(|stored| RecordSummary::new(&full, &stored, quota_amounts(path, &stored)));
+    let summary = |head| RecordSummary::new(&full, &head, amounts_of(path, &ZnodeRecord::of_head(&head)));
+    let old = overlay.head(&full).map(summary);
     overlay.replace_data(full, old, new.map(ZnodeRecord::encode));
 }
 

@@ -21,10 +21,12 @@ pub use self::verify::{VerifyPace, verify_tables, yield_to_writes};
 
 use self::tables::{TABLE_BYTES, TableBuilder};
 use super::{
-    BaseStore, REPLACE_MEMBER, SYNC_BYTES, StorageError, StorageResult, VisitRecord, WriteBatch, io_error,
+    BaseStore, NeedsValue, REPLACE_MEMBER, SYNC_BYTES, StorageError, StorageResult, VisitRecord,
+    VisitStoredHead, WriteBatch, io_error,
 };
 use bytes::Bytes;
 use oarlock_base::open_files::OpenFileLimits;
+use oarlock_state::RecordHead;
 use oarlock_types::Revision;
 use oarlock_types::command::successor;
 use rocksdb::checkpoint::Checkpoint;
@@ -184,7 +186,7 @@ impl RocksBase {
         let beyond = keys.last().map_or_else(Bytes::new, |last| successor(last));
         let mut keys = keys.iter().peekable();
         let mut only = true;
-        self.scan(from, &beyond, false, &mut |found, _| {
+        self.scan_heads((from, &beyond), false, &|_| false, &mut |found, _, _| {
             while keys.next_if(|key| key[..] < *found).is_some() {}
             only = keys.next_if(|key| key[..] == *found).is_some();
             if only { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -289,7 +291,21 @@ impl BaseStore for RocksBase {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitRecord<'_>) -> StorageResult<()> {
-        self.scan_records(from, to, reverse, visit)
+        self.scan_records((from, to), reverse, &|_| true, &mut |key, record, _| visit(key, record))
+    }
+
+    fn head(&self, key: &[u8]) -> StorageResult<Option<RecordHead>> {
+        self.stored_record(key)?.map_or(Ok(None), |stored| self.record_head(key, &stored))
+    }
+
+    fn scan_heads(
+        &self,
+        range: (&[u8], &[u8]),
+        reverse: bool,
+        needs_value: &NeedsValue<'_>,
+        visit: &mut VisitStoredHead<'_>,
+    ) -> StorageResult<()> {
+        self.scan_records(range, reverse, needs_value, visit)
     }
 
     fn write(&self, batch: &mut WriteBatch<'_>) -> StorageResult<()> {

@@ -6,7 +6,7 @@
 
 use super::RocksBase;
 use super::value_links::ValueLink;
-use crate::storage::{StorageResult, VisitRecord};
+use crate::storage::{NeedsValue, StorageResult, VisitStoredHead};
 use bytes::Bytes;
 use oarlock_types::command::successor;
 use rocksdb::ReadOptions;
@@ -31,18 +31,18 @@ enum ScanMode {
 }
 
 impl RocksBase {
-    /// Implements [`BaseStore::scan`](crate::storage::BaseStore::scan).
+    /// Implements [`BaseStore::scan_heads`](crate::storage::BaseStore::scan_heads).
     pub(super) fn scan_records(
         &self,
-        from: &[u8],
-        to: &[u8],
+        (from, to): (&[u8], &[u8]),
         reverse: bool,
-        visit: &mut VisitRecord<'_>,
+        needs_value: &NeedsValue<'_>,
+        visit: &mut VisitStoredHead<'_>,
     ) -> StorageResult<()> {
         let mode = if reverse { ScanMode::Reverse } else { ScanMode::Forward };
         // The options of an iterator cannot change, so the rest needs another one.
-        if let Some(rest) = self.scan_part(from, to, mode, visit)? {
-            self.scan_part(&rest, to, ScanMode::ReadAhead, visit)?;
+        if let Some(rest) = self.scan_part(from, to, mode, needs_value, visit)? {
+            self.scan_part(&rest, to, ScanMode::ReadAhead, needs_value, visit)?;
         }
         Ok(())
     }
@@ -53,7 +53,8 @@ impl RocksBase {
         from: &[u8],
         to: &[u8],
         mode: ScanMode,
-        visit: &mut VisitRecord<'_>,
+        needs_value: &NeedsValue<'_>,
+        visit: &mut VisitStoredHead<'_>,
     ) -> StorageResult<Option<Bytes>> {
         if from >= to {
             return Ok(None);
@@ -75,7 +76,7 @@ impl RocksBase {
         let mut records = 0;
         let mut bytes = 0;
         while let Some((key, stored)) = cursor.item() {
-            if self.visit_stored(key, stored, visit)?.is_break() {
+            if self.visit_stored(key, stored, needs_value, visit)?.is_break() {
                 return Ok(None);
             }
             records += 1;
@@ -92,17 +93,22 @@ impl RocksBase {
         Ok(None)
     }
 
-    /// Visits a stored record, or the whole record if it is a link.
+    /// Visits a stored record, or the record that it stands for if it is a link.
     fn visit_stored(
         &self,
         key: &[u8],
         stored: &[u8],
-        visit: &mut VisitRecord<'_>,
+        needs_value: &NeedsValue<'_>,
+        visit: &mut VisitStoredHead<'_>,
     ) -> StorageResult<ControlFlow<()>> {
-        if ValueLink::parse(key, stored).is_none() {
-            return Ok(visit(key, stored));
+        let Some(link) = ValueLink::parse(key, stored) else { return Ok(visit(key, stored, None)) };
+        if let Some(omitted) = link.omitted_value()
+            && !needs_value(key)
+        {
+            return Ok(visit(key, link.head, Some(omitted)));
         }
-        Ok(self.whole_record(key, stored)?.map_or(ControlFlow::Continue(()), |record| visit(key, &record)))
+        let record = self.whole_record(key, stored)?;
+        Ok(record.map_or(ControlFlow::Continue(()), |record| visit(key, &record, None)))
     }
 }
 

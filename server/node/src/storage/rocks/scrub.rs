@@ -10,6 +10,9 @@ use rocksdb::{DBRawIterator, ReadOptions};
 impl RocksBase {
     /// Visits all records but the history, as they were at one moment, without filling the cache.
     ///
+    /// A link whose hash is not that of its record is visited as it is stored. So the sum of the visited records differs
+    /// from the digest, whether the value or the hash is damaged.
+    ///
     /// # Errors
     /// A table cannot be read, or has a wrong checksum.
     pub fn scan_without_history(&self, visit: &mut VisitRecord<'_>) -> StorageResult<()> {
@@ -27,7 +30,9 @@ impl RocksBase {
                 // Both belong to the cursor, which may have to move.
                 let key = key.to_vec();
                 let stored = stored.to_vec();
-                visit(&key, &self.follow_link(&mut cursor, &key, &stored)?)
+                let link = ValueLink::parse(&key, &stored).expect("the copy is a link, too");
+                let record = self.follow_link(&mut cursor, &key, &link)?;
+                visit(&key, if link.matches(&key, &record) { &record } else { &stored })
             } else {
                 visit(key, stored)
             };
@@ -40,11 +45,15 @@ impl RocksBase {
     }
 
     /// Returns the whole record of the link at the cursor.
-    fn follow_link(&self, cursor: &mut DBRawIterator<'_>, key: &[u8], stored: &[u8]) -> StorageResult<Bytes> {
-        let link = ValueLink::parse(key, stored).expect("the caller has found a link");
+    fn follow_link(
+        &self,
+        cursor: &mut DBRawIterator<'_>,
+        key: &[u8],
+        link: &ValueLink<'_>,
+    ) -> StorageResult<Bytes> {
         let event = self.db.get_pinned_cf_opt(self.state(), link.event_key, &uncached_read_options());
         if let Some(event) = event.map_err(|error| self.error(&error))? {
-            return link.complete(&event).ok_or_else(|| self.broken_link(&link));
+            return link.complete(&event).ok_or_else(|| self.broken_link(link));
         }
 
         // The event was removed after the scan began. The cursor still sees it, but each move searches all tables.
@@ -52,7 +61,7 @@ impl RocksBase {
         cursor.status().map_err(|error| self.error(&error))?;
         let event = cursor.item().filter(|(found, _)| found == link.event_key);
         let record =
-            event.and_then(|(_, event)| link.complete(event)).ok_or_else(|| self.broken_link(&link))?;
+            event.and_then(|(_, event)| link.complete(event)).ok_or_else(|| self.broken_link(link))?;
         cursor.seek(key);
         cursor.status().map_err(|error| self.error(&error))?;
         Ok(record)

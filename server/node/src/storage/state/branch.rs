@@ -1,9 +1,10 @@
 //! Branches of a state store: another thread writes to the branch, while the original remains readable.
 
 use super::cache::ReadCache;
+use super::read::current_order;
 use super::scan_cache::ScanCache;
 use super::tombstone_spans::TOMBSTONES_MIN;
-use super::{DeferredDrop, END_KEY, FIRST_KEY, FlushJob, Overlay, StateStore, current_order};
+use super::{DeferredDrop, END_KEY, FIRST_KEY, FlushJob, Overlay, StateStore};
 use bytes::Bytes;
 use oarlock_state::keys::Space;
 use oarlock_state::{ClearedSpan, Mutation, View};
@@ -67,7 +68,7 @@ impl StateStore {
         let mut rest = &removed[..];
         while rest.len() >= TOMBSTONES_MIN {
             let mut passed = rest.len();
-            self.scan(&rest[0], &successor(&rest[passed - 1]), false, &mut |visible, _| {
+            self.scan_heads(&rest[0], &successor(&rest[passed - 1]), false, &mut |visible, _| {
                 passed = rest.partition_point(|key| key[..] < *visible);
                 ControlFlow::Break(())
             });

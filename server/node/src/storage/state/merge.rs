@@ -2,13 +2,13 @@
 
 use super::tombstone_spans::ScannedTombstones;
 use bytes::Bytes;
+use oarlock_state::RecordHead;
+use oarlock_state::view::VisitHead;
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
 /// A key and its value; `None` is a tombstone.
 pub(super) type LayerRecord = (Bytes, Option<Bytes>);
-/// Callback for a record. Returns whether to continue.
-pub(super) type VisitValue<'v> = dyn FnMut(&[u8], &Bytes) -> ControlFlow<()> + 'v;
 
 /// The sorted records of a layer.
 pub(super) struct Layer<'a> {
@@ -51,8 +51,8 @@ impl<'a> LayerMerge<'a> {
     pub(super) fn visit_through(
         &mut self,
         key: &[u8],
-        value: &Bytes,
-        visit: &mut VisitValue<'_>,
+        head: &RecordHead,
+        visit: &mut VisitHead<'_>,
     ) -> ControlFlow<()> {
         while let Some(recent) = self.peek() {
             let order = self.compare(recent, key);
@@ -65,22 +65,22 @@ impl<'a> LayerMerge<'a> {
             }
         }
         self.tombstones.shown(key);
-        visit(key, value)
+        visit(key, head)
     }
 
     /// Visits the remaining records after the last one of the base.
-    pub(super) fn visit_rest(&mut self, visit: &mut VisitValue<'_>) -> ControlFlow<()> {
+    pub(super) fn visit_rest(&mut self, visit: &mut VisitHead<'_>) -> ControlFlow<()> {
         while self.peek().is_some() {
             self.visit_next(visit)?;
         }
         ControlFlow::Continue(())
     }
 
-    fn visit_next(&mut self, visit: &mut VisitValue<'_>) -> ControlFlow<()> {
+    fn visit_next(&mut self, visit: &mut VisitHead<'_>) -> ControlFlow<()> {
         match self.next() {
             Some((key, Some(value))) => {
                 self.tombstones.shown(&key);
-                visit(&key, &value)
+                visit(&key, &value.into())
             }
             Some((key, None)) => {
                 self.tombstones.removed(key);

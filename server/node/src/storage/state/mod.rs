@@ -14,26 +14,24 @@ mod branch;
 mod cache;
 mod merge;
 mod overlay;
+mod read;
 mod scan_cache;
 #[cfg(test)]
 mod tests;
 mod tombstone_spans;
 
 use self::cache::ReadCache;
-use self::merge::LayerMerge;
 use self::overlay::{KeyOrder, Overlay};
 use self::scan_cache::ScanCache;
 use self::tombstone_spans::{BYTES_PER_TOMBSTONE, TOMBSTONES_MIN, TombstoneSpans};
 use super::table_damage::give_up_if_caught;
 use super::{BaseStore, StorageError, StorageResult};
 use bytes::Bytes;
-use oarlock_state::keys::{self, Space};
-use oarlock_state::tree::is_children_counts;
+use oarlock_state::keys::Space;
 use oarlock_state::{Mutation, View};
 use oarlock_types::Event;
 use std::any::Any;
-use std::borrow::Cow;
-use std::cell::{Ref, RefCell};
+use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::thread;
@@ -221,7 +219,7 @@ impl StateStore {
             if mutation.value.is_some() {
                 tombstone_spans.split_at(&mutation.key);
             } else if mutation.key[0] == Space::Kv.byte() {
-                // The delete of a single key has just read its value.
+                // The delete of a single key has just read its value, unless scans can pass over it without reading it.
                 let tombstones = cache.value_bytes(&mutation.key) / BYTES_PER_TOMBSTONE;
                 if tombstones >= TOMBSTONES_MIN {
                     large_removals.push((mutation.key.clone(), tombstones));
@@ -242,7 +240,7 @@ impl StateStore {
     fn skip_from_now_on(&mut self, removed: &[u8], tombstones: usize) {
         let space_end = [Space::Kv.byte() + 1];
         let mut next = space_end.to_vec();
-        self.scan(removed, &space_end, false, &mut |visible, _| {
+        self.scan_heads(removed, &space_end, false, &mut |visible, _| {
             next = visible.to_vec();
             ControlFlow::Break(())
         });
@@ -344,54 +342,11 @@ impl StateStore {
         &self.base
     }
 
-    /// The value of `key` in the newest layer that has one.
-    fn look_up(&self, key: &[u8]) -> Option<Bytes> {
-        for overlay in [&self.active, &*self.frozen] {
-            if let Some(value) = overlay.get(key) {
-                return value;
-            }
-        }
-        self.value_or_stop(self.base.get(key))
-    }
-
     fn value_or_stop<T>(&self, result: StorageResult<T>) -> T {
         match result {
             Ok(value) => value,
             Err(error) => (self.options.on_failure)(&give_up_if_caught(error)),
         }
-    }
-
-    /// Scans a range that contains no known tombstone span.
-    fn scan_all(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        reverse: bool,
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> ControlFlow<()> {
-        if from >= to {
-            return ControlFlow::Continue(());
-        }
-        let active = current_order(&self.active_order, &self.active, from, to);
-        let frozen = current_order(&self.frozen_order, &self.frozen, from, to);
-        let active = self.active.layers(&active, from, to, reverse);
-        let frozen = self.frozen.layers(&frozen, from, to, reverse);
-        let mut recent = LayerMerge::new(active.chain(frozen), reverse);
-        let mut flow = ControlFlow::Continue(());
-        let scanned = self.scan_cache.scan(&*self.base, (from, to), reverse, &mut |key, value| {
-            flow = recent.visit_through(key, value, visit);
-            flow
-        });
-        self.value_or_stop(scanned);
-        if flow.is_continue() {
-            flow = recent.visit_rest(visit);
-        }
-        // New events add history without calling `split_at`, so spans in history would become wrong.
-        let is_past = |space: &Space| keys::overlaps_space(from, to, *space);
-        if ![Space::History, Space::Versions].iter().any(is_past) {
-            self.tombstone_spans.borrow_mut().add_scanned(from, to, reverse, recent.tombstones);
-        }
-        flow
     }
 }
 
@@ -407,57 +362,4 @@ pub(super) fn read_applied(base: &dyn BaseStore) -> StorageResult<u64> {
         ))
     })?;
     Ok(u64::from_be_bytes(bytes))
-}
-
-/// Returns the order of an overlay's keys, updated for `[from, to)`.
-fn current_order<'o>(
-    order: &'o RefCell<KeyOrder>,
-    overlay: &Overlay,
-    from: &[u8],
-    to: &[u8],
-) -> Ref<'o, KeyOrder> {
-    if !order.borrow().is_current(overlay, from, to) {
-        order.borrow_mut().update(overlay, from, to);
-    }
-    order.borrow()
-}
-
-impl View for StateStore {
-    fn get(&self, key: &[u8]) -> Option<Bytes> {
-        if let Some(value) = self.cache.borrow_mut().get(key) {
-            return value;
-        }
-        let value = self.look_up(key);
-        // Each request for a znode reads the counts of its children, which a leaf lacks. Other missing keys are mostly read
-        // once, and would displace the rest.
-        if value.is_some() || is_children_counts(key) {
-            self.cache.borrow_mut().put(Bytes::copy_from_slice(key), value.clone());
-        }
-        value
-    }
-
-    fn scan(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        reverse: bool,
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) {
-        let (mut from, mut to) = (Cow::Borrowed(from.max(FIRST_KEY)), Cow::Borrowed(to));
-        while from < to {
-            let Some((begin, end)) = self.tombstone_spans.borrow().first(&from, &to, reverse) else {
-                let _ = self.scan_all(&from, &to, reverse, visit);
-                return;
-            };
-            let (near_from, near_to) = if reverse { (&end[..], &to[..]) } else { (&from[..], &begin[..]) };
-            if self.scan_all(near_from, near_to, reverse, visit).is_break() {
-                return;
-            }
-            if reverse {
-                to = Cow::Owned(begin.into());
-            } else {
-                from = Cow::Owned(end.into());
-            }
-        }
-    }
 }

@@ -4,11 +4,12 @@
 //! search all tables, copy every value, and pass over all removed records that no merge has dropped yet.
 //!
 //! Writes do not change the cache, because the overlays hide what is outdated in it. So it is valid until a flushed overlay
-//! is dropped.
+//! is dropped. It has only whole records, so that it serves scans with and without values.
 
-use super::merge::VisitValue;
-use crate::storage::{BaseStore, StorageResult};
+use crate::storage::{BaseStore, NeedsValue, StorageResult};
 use bytes::Bytes;
+use oarlock_state::RecordHead;
+use oarlock_state::view::VisitHead;
 use oarlock_types::command::successor;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -42,7 +43,7 @@ struct CachedSpans {
 struct CachedSpan {
     from: Bytes,
     to: Bytes,
-    records: Vec<(Bytes, Bytes)>,
+    records: Vec<(Bytes, RecordHead)>,
 }
 
 impl ScanCache {
@@ -62,7 +63,8 @@ impl ScanCache {
         base: &dyn BaseStore,
         (from, to): (&[u8], &[u8]),
         reverse: bool,
-        visit: &mut VisitValue<'_>,
+        needs_value: &NeedsValue<'_>,
+        visit: &mut VisitHead<'_>,
     ) -> StorageResult<()> {
         let mut previous: Option<Arc<CachedSpan>> = None;
         loop {
@@ -77,11 +79,11 @@ impl ScanCache {
 
             // After a miss, the base gives all the rest: a new search behind each cached span could take longer.
             let Some(span) = self.content.borrow().first_in(from, to, reverse) else {
-                return self.scan_base(base, (from, to), (from, to), reverse, visit);
+                return self.scan_base(base, (from, to), (from, to), reverse, needs_value, visit);
             };
             let gap = if reverse { (&span.to[..], to) } else { (from, &span.from[..]) };
             if gap.0 < gap.1 {
-                return self.scan_base(base, (from, to), gap, reverse, visit);
+                return self.scan_base(base, (from, to), gap, reverse, needs_value, visit);
             }
 
             if span.visit(from, to, reverse, visit).is_break() {
@@ -98,7 +100,8 @@ impl ScanCache {
         (from, to): (&[u8], &[u8]),
         gap: (&[u8], &[u8]),
         reverse: bool,
-        visit: &mut VisitValue<'_>,
+        needs_value: &NeedsValue<'_>,
+        visit: &mut VisitHead<'_>,
     ) -> StorageResult<()> {
         let mut room = self.bytes_max.saturating_sub(self.content.borrow().bytes);
         let mut span = CachedSpan {
@@ -108,23 +111,23 @@ impl ScanCache {
         };
 
         let mut is_collecting = true;
-        base.scan(from, to, reverse, &mut |key, value| {
-            let value = Bytes::copy_from_slice(value);
-            let flow = visit(key, &value);
+        base.scan_heads((from, to), reverse, needs_value, &mut |key, bytes, omitted| {
+            let head = RecordHead { bytes: Bytes::copy_from_slice(bytes), omitted };
+            let flow = visit(key, &head);
             is_collecting = is_collecting && gap.0 <= key && key < gap.1;
             if !is_collecting {
                 return flow;
             }
 
-            match room.checked_sub(record_bytes(key, &value)) {
-                Some(left) => {
+            match room.checked_sub(record_bytes(key, bytes)) {
+                Some(left) if omitted.is_none() => {
                     room = left;
-                    span.records.push((Bytes::copy_from_slice(key), value));
+                    span.records.push((Bytes::copy_from_slice(key), head));
                     if flow.is_break() {
                         span.end_after(key, reverse);
                     }
                 }
-                None => {
+                Some(_) | None => {
                     is_collecting = false;
                     span.end_before(key, reverse);
                 }
@@ -158,17 +161,18 @@ impl CachedSpans {
         let is_useful = span.from < span.to && span.from.len() + span.to.len() <= ENDS_BYTES_MAX;
         // The visitor may have scanned the same range.
         if is_useful && self.first_in(&span.from, &span.to, false).is_none() {
-            self.bytes += span.records.iter().map(|(key, value)| record_bytes(key, value)).sum::<usize>();
+            self.bytes +=
+                span.records.iter().map(|(key, head)| record_bytes(key, &head.bytes)).sum::<usize>();
             self.spans.insert(span.from.clone(), Arc::new(span));
         }
     }
 }
 
 impl CachedSpan {
-    fn visit(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitValue<'_>) -> ControlFlow<()> {
+    fn visit(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitHead<'_>) -> ControlFlow<()> {
         let index = |bound: &[u8]| self.records.partition_point(|(key, _)| key[..] < *bound);
         let mut records = self.records[index(from)..index(to)].iter();
-        let step = |(key, value): &(Bytes, Bytes)| visit(key, value);
+        let step = |(key, head): &(Bytes, RecordHead)| visit(key, head);
         if reverse { records.rev().try_for_each(step) } else { records.try_for_each(step) }
     }
 
@@ -224,9 +228,9 @@ mod tests {
                 let limit = 1 + random.below(20) as usize;
 
                 let mut found = Vec::new();
-                cache.scan(&base, (&from, &to), reverse, &mut |key, value| {
-                    assert_eq!(key, value);
-                    found.push(value.clone());
+                cache.scan(&base, (&from, &to), reverse, &|_| true, &mut |key, head| {
+                    assert_eq!(key, head.bytes);
+                    found.push(head.bytes.clone());
                     if found.len() == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                 })?;
 

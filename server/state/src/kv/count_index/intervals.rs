@@ -130,13 +130,13 @@ impl Intervals {
     fn first_interval(&self, view: &dyn View, start: &Bytes, budget: &mut usize) -> (u64, Option<Bytes>) {
         let (from, to) = keys::kv_span(&KeyRange::Span { start: start.clone(), end: None });
         let (mut count, mut cost, mut next) = (0, 0, None);
-        view.scan(&from, &to, false, &mut |full, record| {
+        view.scan_heads(&from, &to, false, &mut |full, head| {
             if cost as u64 >= self.size {
                 next = Some(Bytes::copy_from_slice(&full[1..]));
                 return ControlFlow::Break(());
             }
             count += 1;
-            cost += record_cost(record.len());
+            cost += record_cost(head.bytes.len());
             ControlFlow::Continue(())
         });
         *budget = budget.saturating_sub(cost);
@@ -182,7 +182,7 @@ fn containing<'c>(counts: &'c mut BTreeMap<Bytes, u64>, key: &[u8]) -> Option<(&
 fn scan_count(view: &dyn View, start: &Bytes, end: Option<&Bytes>) -> u64 {
     let (from, to) = keys::kv_span(&KeyRange::Span { start: start.clone(), end: end.cloned() });
     let mut count = 0;
-    view.scan(&from, &to, false, &mut |_, _| {
+    view.scan_heads(&from, &to, false, &mut |_, _| {
         count += 1;
         ControlFlow::Continue(())
     });

@@ -3,12 +3,13 @@
 mod random;
 mod removals;
 
+use super::merge::LayerMerge;
 use super::*;
 use crate::storage::fault_disk::TestRandom;
 use crate::storage::memory::MemoryBase;
 use crate::storage::{VisitRecord, WriteBatch};
-use oarlock_state::MemoryView;
 use oarlock_state::view::history_records;
+use oarlock_state::{MemoryView, keys};
 use oarlock_types::event::{EventUsers, Keyspace};
 use oarlock_types::{Cause, EventKind, Revision, SessionId};
 use std::path::Path;
