@@ -9,6 +9,7 @@ use super::keep_alives::PendingKeepAlive;
 use super::read_index::{LastConfirmation, PendingReadIndex, ReadIndexCaller};
 use crate::consensus::options::ENTRY_BYTES_MAX;
 use crate::consensus::{NotProposed, SnapshotMeta, StepError};
+use crate::handle::MemberFreshness;
 use crate::io::{ADDRESS_IN_USE, CoreInput, Now};
 use crate::log_format::encode_batch;
 use crate::messages::{IncomingWrite, LocalRead, RequestToCheck, ToApplier};
@@ -263,7 +264,13 @@ impl RaftDriver {
         let proposal = Proposal { id, request, idempotency, guards, caller, command };
         check_size(&proposal, bytes)?;
 
-        let limit = self.time_limit(now, timeout_ms);
+        // At a member that is cut off, a write waits only for as long as an election takes. etcd's `Mutex` sends one to
+        // any member before it reports an error, and meanwhile its waiter cannot take a released lock.
+        let limit = if timeout_ms == 0 && self.freshness() == MemberFreshness::CutOff {
+            TimeLimit::new(now, self.options.request_timeout_ms.min(self.options.election_us() / 1_000))
+        } else {
+            self.time_limit(now, timeout_ms)
+        };
         self.writes.add(PendingWrite::new(origin, proposal, from, limit, bytes), now.mono_us)?;
 
         // Count the write at once, or a burst could fill the disk between two measurements.

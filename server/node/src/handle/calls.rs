@@ -1,12 +1,12 @@
 //! Single calls: requests without a connection. The reply completes a future.
 
-use super::{Handle, ReplySink, note_user};
+use super::{Handle, ReplySink, needs_current_member, note_user};
 use crate::audit::PendingRecord;
 use crate::mailbox::BundleLoad;
 use crate::mailbox::tenants::Tenant;
 use crate::request::{
-    Consistency, MemberRequest, Origin, Refusal, RequestResult, SINGLE_CALLS, SOCKET_SHIFT, TaggedRequest,
-    WatchFrame, reply_bytes,
+    MemberRequest, Origin, Refusal, RequestResult, SINGLE_CALLS, SOCKET_SHIFT, TaggedRequest, WatchFrame,
+    reply_bytes,
 };
 use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse};
 use oarlock_base::net::remote;
@@ -80,13 +80,7 @@ impl Handle {
         let (sender, receiver) = oneshot::channel();
         let account = remote::account();
         note_user(&account, caller);
-        let needs_current = *caller != Caller::Server
-            && matches!(
-                request,
-                MemberRequest::Read { consistency: Consistency::Linearizable, .. }
-                    | MemberRequest::KeepAlive { .. }
-                    | MemberRequest::RenewLease { .. }
-            );
+        let needs_current = *caller != Caller::Server && needs_current_member(&request);
         let tag = self.shared.calls.insert(PendingCall { sender, account, record, needs_current });
         let request = TaggedRequest::new(tag, request);
         let tenant =
@@ -118,7 +112,7 @@ struct PendingCall {
     account: ClientAccount,
     /// Unfinished record for the audit log, if the call is recorded.
     record: Option<PendingRecord>,
-    /// The call is a client's linearizable read or keep-alive, which only a current member can answer.
+    /// The call is a client's, and only a current member can answer it.
     needs_current: bool,
 }
 

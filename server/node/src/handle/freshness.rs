@@ -2,7 +2,7 @@
 //! task beside the doors judges a core that is blocked.
 
 use super::{Handle, OutOfService};
-use crate::request::Refusal;
+use crate::request::{Consistency, MemberRequest, Refusal};
 use oarlock_types::{Caller, Gate};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -13,6 +13,16 @@ const SILENT_STEPS_MAX: u32 = 12;
 /// Returns for how long a mark keeps its member current, in microseconds.
 pub fn mark_lifetime_us(election_us: u64) -> u64 {
     (3 * election_us).max(3_000_000)
+}
+
+/// Returns true for requests that only a current member can answer. They are refused if they wait when it ceases to be.
+pub fn needs_current_member(request: &MemberRequest) -> bool {
+    matches!(
+        request,
+        MemberRequest::Read { consistency: Consistency::Linearizable, .. }
+            | MemberRequest::KeepAlive { .. }
+            | MemberRequest::RenewLease { .. }
+    )
 }
 
 /// Degree to which a member knows what happens in the cluster.
@@ -39,7 +49,7 @@ impl MemberFreshness {
     }
 
     /// Returns the refusal for clients that must go to another member; `None` if this one keeps them.
-    pub(crate) fn refusal(self) -> Option<Refusal> {
+    pub fn refusal(self) -> Option<Refusal> {
         match self {
             Self::Current | Self::Leaderless => None,
             Self::SiteCutOff | Self::CutOff => Some(Refusal::NoLeader),
@@ -139,7 +149,6 @@ mod tests {
     use crate::cluster_view::ClusterView;
     use crate::handle::LocalMember;
     use crate::mailbox::MailboxLimits;
-    use crate::request::{Consistency, MemberRequest};
     use futures::FutureExt;
     use oarlock_types::{Query, ReleaseLevel, SessionId};
     use std::sync::Arc;

@@ -20,7 +20,7 @@ mod published;
 mod sites;
 
 pub use self::connection::Conn;
-pub use self::freshness::{MemberFreshness, mark_lifetime_us};
+pub use self::freshness::{MemberFreshness, mark_lifetime_us, needs_current_member};
 pub use self::local_member::LocalMember;
 pub use self::out_of_service::{OutOfService, StreamPurpose};
 pub use crate::mailbox::ReplySink;

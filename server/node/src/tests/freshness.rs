@@ -3,7 +3,7 @@
 use super::cluster::{SimulatedCluster, put, put_all, range};
 use crate::handle::MemberFreshness::{self, Behind, Current, CutOff, Leaderless};
 use crate::io::CoreInput;
-use crate::request::{Consistency, MemberReply, MemberRequest, Refusal};
+use crate::request::{Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
 use oarlock_types::command::{KeyRange, KvOp, KvTxn};
 use oarlock_types::{Caller, Command, ReleaseLevel, SessionId};
 
@@ -91,6 +91,16 @@ fn a_member_with_a_broken_link_knows_whether_the_cluster_goes_on() {
         cluster.run_ms(700);
         assert_eq!(freshness(&cluster), [Current; 3], "{links:?}");
     }
+}
+
+#[test]
+fn a_write_waits_for_one_election_timeout_at_a_member_that_is_cut_off() {
+    let (mut cluster, _) = cluster();
+    cluster.cut.extend([(1, 3), (2, 3)]);
+    cluster.run_ms(4_000);
+    let write = cluster.ask(3, 1, MemberRequest::Write(WriteRequest::of(put("a", "1"))));
+    cluster.run_ms(1_100);
+    assert_eq!(cluster.reply(3, write), Some(Err(Refusal::NoLeader)));
 }
 
 #[test]

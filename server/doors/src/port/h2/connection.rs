@@ -21,7 +21,7 @@ use http::Request;
 use oarlock_base::ledger::{MemoryUse, SMALL_RESPONSE_BYTES};
 use oarlock_base::net::remote;
 use oarlock_base::net::shutdown::{ConnectionShutdown, ShutdownGuard};
-use oarlock_node::handle::{Conn, Handle, ReplySink};
+use oarlock_node::handle::{Conn, Handle, MemberFreshness, ReplySink, needs_current_member};
 use oarlock_node::request::{MemberRequest, Refusal, RequestClass, class_of};
 use slab::Slab;
 use std::future::{Future, poll_fn};
@@ -51,8 +51,8 @@ const SEND_BYTES: usize = 400 << 10;
 /// its budget for this overhead. The budget covers a window full of empty messages, so a client that keeps to its
 /// window is never disconnected, even if it sends keep-alives for any number of leases.
 const SMALL_MESSAGE_BYTES: usize = 256;
-/// Time between two searches for calls that the client has cancelled.
-const FIND_CANCELLED_EVERY: Duration = Duration::from_millis(200);
+/// Time between two searches for calls that the client has cancelled, or that the member can no longer answer.
+const SEARCH_EVERY: Duration = Duration::from_millis(200);
 /// Unsent responses above which a client's writes need room for theirs, in bytes.
 const UNSENT_BYTES_MAX: usize = 256 << 10;
 
@@ -122,7 +122,8 @@ where
         taken: Vec::new(),
         waiting: Slab::new(),
         waiting_max: streams as usize,
-        next_search: Box::pin(sleep(FIND_CANCELLED_EVERY)),
+        next_search: Box::pin(sleep(SEARCH_EVERY)),
+        freshness: MemberFreshness::Current,
         slow: FuturesUnordered::new(),
         closing,
         closed: Some(Box::pin(oarlock_base::rare_event::wait(closing.wait_for_begin()))),
@@ -171,12 +172,15 @@ struct Http2Connection<'s, S> {
     widened: usize,
     /// Buffer for the replies of a round. Empty between polls, and reused.
     taken: Vec<TaggedReply>,
-    /// Calls that wait for the node's reply. Their keys are the tags of their requests.
-    waiting: Slab<WaitingCall>,
+    /// Calls that wait for the node's reply. Their keys are the tags of their requests. A call that has ended early
+    /// leaves `None`, so that its tag is not used again before the reply.
+    waiting: Slab<Option<WaitingCall>>,
     /// Maximum number of waiting calls. The limit of streams does not bound them, because a stream ends at once when
     /// the client resets it.
     waiting_max: usize,
     next_search: Pin<Box<Sleep>>,
+    /// The member's freshness at the last search.
+    freshness: MemberFreshness,
     /// Requests that have not arrived completely, and calls that ask the node more than once.
     slow: FuturesUnordered<BoxFuture<'s, PendingResult<'s>>>,
     closing: &'s ConnectionShutdown,
@@ -189,7 +193,7 @@ struct Http2Connection<'s, S> {
 struct WaitingCall {
     respond: Respond,
     call: BoxedCall,
-    is_cancelled: bool,
+    needs_current: bool,
 }
 
 /// Result of an `h2` connection that has ended, with the time limit for the remaining responses.
@@ -219,7 +223,6 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
             }
         }
         self.answer(context);
-        self.find_cancelled(context);
         loop {
             self.poll_slow(context);
             self.widen();
@@ -228,6 +231,8 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
                 self.end = self.poll_others(context);
                 self.begin_short();
             }
+            // Follows the new calls, so that the timer runs for them even if nothing else wakes this task.
+            self.search_waiting_calls(context);
             // Sends the frames of a round in one piece.
             let can_go_on = self.express.poll_write(context)?;
             // New futures must be polled once, or they could not wake this task.
@@ -299,29 +304,46 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
         let mut replies = std::mem::take(&mut self.taken);
         self.replies.take(context, &mut replies);
         for (tag, reply, _charge) in replies.drain(..) {
-            if let Some(WaitingCall { respond, call, is_cancelled }) = self.waiting.try_remove(tag as usize) {
-                if is_cancelled {
-                    self.replies.cancelled().remove(&tag);
-                } else {
-                    self.end(call.end(reply), respond);
-                }
+            match self.waiting.try_remove(tag as usize) {
+                Some(Some(WaitingCall { respond, call, .. })) => self.end(call.end(reply), respond),
+                Some(None) => drop(self.replies.cancelled().remove(&tag)),
+                None => {}
             }
         }
         self.taken = replies;
     }
 
-    /// Tells the node which calls the client has given up. A reset wakes this task, and so starts the timer.
-    fn find_cancelled(&mut self, context: &mut Context<'_>) {
+    /// Ends the calls that the client has given up or should take to another member, and tells the node of them.
+    fn search_waiting_calls(&mut self, context: &mut Context<'_>) {
         while !self.waiting.is_empty() && self.next_search.as_mut().poll(context).is_ready() {
-            self.next_search.as_mut().reset(Instant::now() + FIND_CANCELLED_EVERY);
-            for (tag, call) in self.waiting.iter_mut().filter(|(_, call)| !call.is_cancelled) {
-                call.is_cancelled = match &mut call.respond {
+            self.next_search.as_mut().reset(Instant::now() + SEARCH_EVERY);
+
+            // A member that is behind may have a blocked core, which refuses nothing. At one that has been cut off for
+            // longer, new reads wait as usual, because there may be no better member.
+            let freshness = self.services.node.freshness();
+            let has_changed = std::mem::replace(&mut self.freshness, freshness) != freshness;
+            let refusal =
+                if has_changed || freshness == MemberFreshness::Behind { freshness.refusal() } else { None };
+
+            let mut refused = Vec::new();
+            for (tag, place) in &mut self.waiting {
+                let Some(call) = place else { continue };
+                let is_cancelled = match &mut call.respond {
                     Respond::Short(stream) => !self.express.is_awaited(*stream),
                     Respond::Other(respond) => respond.poll_reset(context).is_ready(),
                 };
-                if call.is_cancelled {
-                    self.replies.cancelled().insert(tag as u64);
+                if is_cancelled {
+                    *place = None;
+                } else if call.needs_current && refusal.is_some() {
+                    refused.extend(place.take().zip(refusal.clone()));
+                } else {
+                    continue;
                 }
+                self.replies.cancelled().insert(tag as u64);
+            }
+
+            for (WaitingCall { respond, call, .. }, refusal) in refused {
+                self.end(call.end(Err(refusal)), respond);
             }
         }
     }
@@ -390,9 +412,10 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
             self.end(call.end(Err(Refusal::Busy { queue: "the connection's calls" })), respond);
             return;
         }
+        let needs_current = needs_current_member(&ask);
         let place = self.waiting.vacant_entry();
         match self.node.submit_as(&who, place.key() as u64, ask) {
-            Ok(()) => drop(place.insert(WaitingCall { respond, call, is_cancelled: false })),
+            Ok(()) => drop(place.insert(Some(WaitingCall { respond, call, needs_current }))),
             Err(refusal) => self.end(call.end(Err(refusal)), respond),
         }
     }
