@@ -190,8 +190,14 @@ async def stuck_heavy_entry(scene: Scene) -> AsyncIterator[None]:
 async def slow_snapshot(scene: Scene) -> AsyncIterator[None]:
     """Cuts the victim off until the others have forgotten entries that it lacks. Their snapshot then takes minutes."""
     victim = scene.oarlock.members[scene.victim]
-    async with scene.oarlock.peers.isolated([victim]):
+
+    async def fill_and_check_logs() -> bool:
         await scene.fill(keys=128, value_bytes=64 << 10)
+        needed = await scene.metric(scene.victim, "oarlock_last_index") + 1
+        return min([await scene.metric(name, "oarlock_first_index") for name in (scene.healthy, scene.other)]) > needed
+
+    async with scene.oarlock.peers.isolated([victim]):
+        await eventually(fill_and_check_logs, f"the end of the entries that {scene.victim} lacks")
         scene.oarlock.peers.break_connections(victim)
     async with lagging(scene):
         yield
