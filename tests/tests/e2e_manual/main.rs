@@ -11,3 +11,4 @@ mod pages;
 mod reference;
 mod sizes;
 mod sql;
+mod tables;

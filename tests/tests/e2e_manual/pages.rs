@@ -3,6 +3,7 @@
 //! `OARLOCK_PAGES=guides/locks` tests only the pages whose path contains this text. Commas separate several texts.
 
 use super::from_etcd::MIGRATION_PAGE;
+use super::installation::RECOVERY_PAGE;
 use oarlock_test_cluster::PATIENCE;
 use oarlock_tests::documentation::PageRunner;
 use oarlock_tests::documentation::page::{Page, pages};
@@ -21,6 +22,12 @@ const READERS: usize = 2;
 /// Page that is no part of the manual, but whose commands are tested in the same way.
 const GAME_DAY_PAGE: &str = "deploy/failover/README.md";
 
+/// Pages that tell the reader to save a file from another page, each with the file's name and that page.
+const BORROWED_FILES: [(&str, &str, &str); 2] = [
+    ("docs/guides/durable-execution.md", "bank.py", "docs/guides/shim.md"),
+    ("docs/guides/journal.md", "shop.py", "docs/guides/messages.md"),
+];
+
 /// Pages that do not run on the recommended installation, each with the reason.
 const ON_OPEN_CLUSTER: &[&str] = &[
     "README.md",          // starts a cluster on this machine
@@ -28,6 +35,7 @@ const ON_OPEN_CLUSTER: &[&str] = &[
     "docs/security.md",   // turns authentication on
     "docs/sites.md",      // starts its own members, and kills those of `make cluster`
     "docs/tls.md",        // makes its own certificates and member
+    "docs/tutorial.md",   // starts a cluster on this machine, and kills its leader
 ];
 
 /// READMEs that install a client library into a new project, each with its tool for that.
@@ -38,7 +46,7 @@ const EXPORT_SETTINGS: &str = "export OARLOCK_ENDPOINTS=https://10.0.0.1:2379,ht
     OARLOCK_CACERT=$PLAN/ca.crt OARLOCK_CERT=$PLAN/user-me.crt OARLOCK_CERT_KEY=$PLAN/user-me.key";
 
 /// Pages whose curl commands are written for `make cluster`, and that say in one sentence what to change for TLS.
-const WITH_PLAIN_CURL: [&str; 2] = ["docs/languages.md", "docs/protocol.md"];
+const WITH_PLAIN_CURL: [&str; 3] = ["docs/guides/http.md", "docs/languages.md", "docs/protocol.md"];
 
 /// Shell function that makes the changes of that sentence.
 const CURL_WITH_TLS: &str = r#"curl() {
@@ -84,6 +92,17 @@ fn start_shell(page: &Page, scratch: &Path) -> Option<PageRunner> {
     Some(reader)
 }
 
+/// Puts each borrowed file in front of the blocks of the page that needs it.
+fn add_borrowed_files(pages: &mut [Page]) {
+    for (borrower, name, source) in BORROWED_FILES {
+        let source = pages.iter().find(|page| page.path == source).expect("the page exists");
+        let file = source.blocks.iter().find(|block| block.file_name() == Some(name));
+        let file = file.expect("the page prints the file").clone();
+        let borrower = pages.iter_mut().find(|page| page.path == borrower).expect("the page exists");
+        borrower.blocks.insert(0, file);
+    }
+}
+
 /// Runs the commands of a page in a private environment, and returns the differences from the page.
 fn read(page: &Page) -> Vec<String> {
     let scratch = scratch();
@@ -106,8 +125,9 @@ fn read(page: &Page) -> Vec<String> {
 #[ignore = "needs user namespaces"]
 fn what_the_pages_say_to_type_works() {
     let mut pages = pages(&root());
+    add_borrowed_files(&mut pages);
     // The modules `installation` and `from_etcd` follow these pages.
-    pages.retain(|page| ![INSTALL_PAGE, MIGRATION_PAGE].contains(&page.path.as_str()));
+    pages.retain(|page| ![INSTALL_PAGE, RECOVERY_PAGE, MIGRATION_PAGE].contains(&page.path.as_str()));
     let game_day = std::fs::read_to_string(root().join(GAME_DAY_PAGE)).expect("it is in the tree");
     pages.push(Page::parse(GAME_DAY_PAGE, &game_day));
     let wanted = std::env::var("OARLOCK_PAGES").unwrap_or_default();
@@ -132,17 +152,13 @@ fn what_the_pages_say_to_type_works() {
     assert!(failures.is_empty(), "{} failed:\n\n{}", failures.len(), failures.join("\n"));
 }
 
-/// Rust programs on pages must be equal to files of the checkout, which are compiled. So must the programs in
-/// `docs/examples`, which other pages run without printing them.
+/// Rust programs on pages must be equal to files of the checkout, which are compiled.
 #[test]
 fn programs_on_pages_are_those_of_the_tree() {
     let mut found = 0;
     for page in pages(&root()) {
-        for block in &page.blocks {
+        for block in page.blocks.iter().filter(|block| block.is("rust")) {
             let Some(name) = block.file_name() else { continue };
-            if !block.is("rust") && !name.starts_with("docs/examples/") {
-                continue;
-            }
             let file = std::fs::read_to_string(root().join(name)).unwrap_or_else(|_| panic!("no {name}"));
             let shown = block.text.split_once('\n').map_or("", |(_, program)| program);
             assert_eq!(shown, file, "{}:{} is not {name}", page.path, block.line);

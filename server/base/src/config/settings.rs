@@ -1,296 +1,323 @@
 //! List of all settings, which the command line, the environment and the settings file share. Settings that etcd also
 //! has are named as in etcd.
+//!
+//! The headings in brackets and the comments are the text of `oarlockd --help`, from which the tests of `e2e_manual`
+//! generate the tables of `docs/settings.md`.
 
 use super::joiner::Hidden;
 use super::units;
 use clap::Args;
 
 macro_rules! settings {
-    ($($(#[$doc:meta])* $name:ident: $kind:ty, $value:literal;)*) => {
+    ($([$heading:literal] $($(#[$doc:meta])* $name:ident: $kind:ty, $value:literal;)*)*) => {
         /// What was set, before defaults and checks. Lists are separated by commas.
         #[derive(Args, Clone, Debug, Default)]
         pub struct Settings {
-            $(
+            $($(
                 $(#[$doc])*
-                #[arg(long, value_name = $value)]
+                #[arg(long, value_name = $value, help_heading = $heading)]
                 pub $name: Option<$kind>,
-            )*
+            )*)*
         }
     };
 }
 
 settings! {
+    ["The member and its addresses"]
     /// Name of this member, as in --initial-cluster [default: default]
     name: String, "NAME";
-    /// Where this member keeps its data [default: NAME.oarlock]
+    /// Data directory [default: NAME.oarlock]
     data_dir: String, "DIR";
-    /// Where to listen for clients [default: http://localhost:2379]
+    /// Addresses to listen on for clients. `0.0.0.0` includes IPv6, unless you list an IPv6 address with that port
+    /// [default: http://localhost:2379]
     listen_client_urls: String, "URLS";
-    /// Where clients reach this member [default: the listening addresses]
+    /// Addresses at which clients reach this member [default: the listening addresses]
     advertise_client_urls: String, "URLS";
-    /// Where to listen for the other members [default: http://localhost:2380]
+    /// Addresses to listen on for other members [default: http://localhost:2380]
     listen_peer_urls: String, "URLS";
-    /// Where the other members reach this one [default: the listening addresses]
+    /// Addresses at which other members reach this one [default: the listening addresses]
     initial_advertise_peer_urls: String, "URLS";
-    /// Where to serve /metrics, /health, /livez and /readyz alone, besides the clients' addresses [default: nowhere]
+    /// Further addresses that serve only metrics and health checks
     listen_metrics_urls: String, "URLS";
-    /// Further addresses for clients, as --listen-client-urls has them; etcd serves plain HTTP there
+    /// Further addresses for clients
     listen_client_http_urls: String, "URLS";
-    /// Origins of web pages that may talk to this member, such as https://app.example; * for all [default: its own]
+    /// Origins of web pages that may call this member; `*` for all [default: its own]
     cors: String, "ORIGINS";
-    /// Names by which web clients may call this member, without ports; * for all [default: *]
+    /// All host names and addresses under which HTTP/1.1 clients may call this member [default: *]
     host_whitelist: String, "HOSTS";
-    /// Web console at /console/; auto offers actions only while authentication is on [default: auto]
+    /// Web console: `read`, `write` or `off`. `auto` offers actions only while authentication is on [default: auto]
     console: String, "auto|read|write|off";
-    /// The cluster's name in the console's header and titles, such as production [default: the cluster's id]
+    /// Cluster's name in the console [default: its id]
     console_title: String, "NAME";
-    /// Origins under which a proxy without TLS serves the console, such as http://console.example [default: none]
+    /// Origins under which a proxy without TLS serves the console
     console_origins: String, "ORIGINS";
-    /// Seconds after the last loaded page at which a login to the console ends [default: 43200]
+    /// Idle seconds after which a console login ends [default: 43200]
     #[arg(value_parser = units::seconds)]
     console_login_ttl: u64, "SECONDS";
-    /// Networks of proxies that say whom they speak for, by the PROXY protocol: 10.0.0.0/8,... [default: none]
+    /// Networks of proxies that use the PROXY protocol, such as `10.0.0.0/8`
     proxy_protocol_from: String, "NETWORKS";
-    /// Listen although another process does at the same port (SO_REUSEPORT) [default: false]
+    /// Listen with `SO_REUSEPORT` [default: false]
     socket_reuse_port: bool, "true|false";
-    /// The members of the cluster: name=peer-url,... [default: this member alone]
+
+    ["Start or join a cluster"]
+    /// Initial members of a new cluster: `NAME=PEER-URL,...` [default: this member alone]
     initial_cluster: String, "NAME=URL,...";
-    /// "new" to found the cluster, "existing" after `oarlock member add` [default: new]
+    /// `existing` after `oarlock member add` [default: new]
     initial_cluster_state: String, "STATE";
-    /// Tells apart clusters whose members share addresses [default: oarlock-cluster]
+    /// Name that distinguishes clusters with the same addresses [default: oarlock-cluster]
     initial_cluster_token: String, "TOKEN";
-    /// Join the cluster that this client address belongs to; nothing else is needed
+    /// Client URL of a cluster to join without a join token
     join: String, "URL";
-    /// A file with the line that `oarlock member invite` printed: join that cluster. Nothing else is needed. Beside
-    /// --initial-cluster, the file counts if it exists; else all members of that list must answer before they found one
+    /// File with a join token from `oarlock member invite`. With --initial-cluster, it may be missing
     join_token_file: String, "FILE";
-    /// The line itself, best as the variable OARLOCK_JOIN_TOKEN: others on this machine see flags in the list of
-    /// processes
+    /// The join token itself. Prefer `OARLOCK_JOIN_TOKEN`, because other users can see flags
     #[arg(hide_env_values = true)]
     join_token: Hidden, "LINE";
-    /// At the first start, wait until all members of --initial-cluster answer: one may know that this member lost its data [default: false]
+    /// Bootstrap only after all initial members have answered [default: false]
     wait_for_all_members: bool, "true|false";
-    /// Go on alone, as a new cluster with this member's data: when most of the others are lost for good. It acts only at the first start that has it [default: false]
+    /// Continue alone with this member's data, after the majority is lost for good. Only the first start with it counts
+    /// [default: false]
     force_new_cluster: bool, "true|false";
-    /// With --force-new-cluster: grant no lock or shard for this long [default: as long as the holders in this member's data need, at most 5m]
+    /// With --force-new-cluster: grace period in which no lock or shard is granted [default: what known holders need,
+    /// at most 5m]
     recover_pause: String, "TIME";
-    /// With --force-new-cluster: the last timeline that any cluster with this data has used
+    /// With --force-new-cluster: last epoch (timeline) that any cluster with this data has used
     recover_above: u64, "TIMELINE";
-    /// With TLS, also admit members at these hosts: for a member that has missed their addition, while no member that it knows runs
+    /// With TLS, hosts of new members whose addition this member has missed
     admit_peer: String, "HOSTS";
-    /// As whom to ask for --join, if authentication is on: NAME:PASSWORD, or NAME and one of the flags below
+    /// User for --join
     #[arg(hide_env_values = true)]
     user: Hidden, "NAME[:PASSWORD]";
-    /// The user's password for --join; others on this machine see flags in the list of processes
+    /// Password for --join; other users can see flags
     #[arg(hide_env_values = true)]
     password: Hidden, "PASSWORD";
-    /// A file with the user's password for --join
+    /// File with that password
     password_file: String, "FILE";
-    /// A token for --join, in place of a user and password
+    /// Login token for --join
     #[arg(hide_env_values = true)]
     auth_jwt_token: Hidden, "TOKEN";
-    /// A file with a token for --join
+    /// File with that token
     token_file: String, "FILE";
-    /// Milliseconds between two heartbeats of a leader [default: 100]
+
+    ["Timeouts and replication"]
+    /// Milliseconds between the leader's heartbeats; 10 to 10,000 [default: 100]
     #[arg(value_parser = units::milliseconds)]
     heartbeat_interval: u64, "MS";
-    /// Milliseconds without a leader after which a member stands for election [default: 1000]
+    /// Milliseconds without a leader before an election; from five heartbeats to 50,000 [default: 1000]
     #[arg(value_parser = units::milliseconds)]
     election_timeout: u64, "MS";
-    /// Log entries kept for members that are behind; beyond it they get a snapshot [default: 100000]
+    /// Log entries kept for slow members, up to 256 MiB. A member that misses more gets a snapshot [default: 100000]
     snapshot_count: u64, "ENTRIES";
-    /// Bytes per second at which snapshots are sent to other members; 0 for no limit [default: 104857600]
-    #[arg(value_parser = units::bytes)]
-    snapshot_rate_limit: u64, "BYTES";
-    /// Bytes of log kept for members at other sites; beyond it they get a snapshot [default: a quarter of the disk, at most 4294967296]
+    /// Log kept for an unreachable site [default: a quarter of the disk, at most 4 GiB]
     #[arg(value_parser = units::bytes)]
     site_log_bytes: u64, "BYTES";
-    /// Bytes of disk kept free: below it only what frees space is accepted [default: half of the disk, at most 268435456]
+    /// Bytes per second for sending a snapshot; 0 for no limit [default: 104857600]
     #[arg(value_parser = units::bytes)]
-    reserve_disk_bytes: u64, "BYTES";
-    /// How history is compacted: off, periodic or revision [default: off, unless a retention is given]
-    auto_compaction_mode: String, "MODE";
-    /// What compaction keeps: a time (72h, 30m; a bare number is hours) or a number of revisions; 0 is off [default: 0]
+    snapshot_rate_limit: u64, "BYTES";
+
+    ["History and disk"]
+    /// History to keep: a time, where a bare number means hours, or a number of revisions. 0 keeps everything [default:
+    /// 0]
     auto_compaction_retention: String, "AMOUNT";
-    /// Shorten the retention if that ends a majority's shortage of disk space or quota [default: true]
+    /// `periodic`, `revision` or `off` [default: periodic, given a retention]
+    auto_compaction_mode: String, "MODE";
+    /// Shorten the retention if a majority is short of space [default: true]
     early_compaction: bool, "true|false";
-    /// Time between two checks of all stored data for damage; at least 10s [default: 24h]
-    scrub_interval: String, "TIME";
-    /// Bytes of the largest request [default: 1572864]
-    #[arg(value_parser = units::bytes)]
-    max_request_bytes: u64, "BYTES";
-    /// Operations in one branch of a transaction of etcd's API, and comparisons; at most 1024 [default: 128]
-    max_txn_ops: u64, "COUNT";
-    /// How long a watch may be silent before it is told that nothing happened, if it asked for that: a time such as 5s or 10m [default: 10m]
-    #[arg(alias = "experimental-watch-progress-notify-interval")]
-    watch_progress_notify_interval: String, "TIME";
-    /// Requests a second that each user may make to this member, or each address without login; 0 for no limit [default: 0]
-    request_rate_limit: u32, "COUNT";
-    /// Streams that one client connection may have open at once [default: 65536]
-    max_concurrent_streams: u32, "COUNT";
-    /// Client connections at once [default: 50000]
-    max_connections: u64, "COUNT";
-    /// Memory that this member may use, in bytes [default: the limit of its container or service, or all memory]
-    #[arg(value_parser = units::bytes)]
-    memory_limit_bytes: u64, "BYTES";
-    /// Memory for the cache of what is on disk, in bytes [default: 67108864, less below 1 GiB of memory]
-    #[arg(value_parser = units::bytes)]
-    cache_bytes: u64, "BYTES";
-    /// Memory for recent changes before they are written to disk, in bytes [default: 16777216, less below 512 MiB of memory]
-    #[arg(value_parser = units::bytes)]
-    overlay_bytes: u64, "BYTES";
-    /// Memory for changes that watchers have not read yet, in bytes, for all of them together [default: 67108864]
-    #[arg(value_parser = units::bytes)]
-    watch_buffer_bytes: u64, "BYTES";
-    /// Size of the log's files, in bytes; whole files are forgotten [default: 16777216, less on disks below 512 MiB]
-    #[arg(value_parser = units::bytes)]
-    log_segment_bytes: u64, "BYTES";
-    /// Threads: compact (all on one), spread, or auto (compact on up to two cores) [default: auto]
-    runtime: String, "KIND";
-    /// Least severe log lines to write: debug, info, warn or error [default: info]
-    log_level: String, "LEVEL";
-    /// How log lines look: text or json [default: text]
-    log_format: String, "FORMAT";
-    /// Where to record who did what, a JSON line each; - for standard error [default: nowhere]
-    audit_log: String, "FILE";
-    /// Record reads and writes of keys that begin so, too; may be repeated, and empty means all [default: none]
-    audit_keys: String, "PREFIX";
-    /// Record reads and writes of znodes whose paths begin with this; may be repeated, and / means all [default: none]
-    audit_znodes: String, "PREFIX";
-    /// Metrics to serve: basic or extensive; taken for etcd's sake, all are served [default: extensive]
-    metrics: String, "KIND";
-    /// The release of etcd that clients of its API are told they speak to [default: 3.6.14]
-    emulated_etcd_version: String, "VERSION";
-    /// Bytes of state above which only what frees space is accepted; 0 for no such limit [default: 0]
+    /// Size of the data above which only requests that free space are accepted; 0 for no limit [default: 0]
     #[arg(value_parser = units::signed_bytes)]
     quota_backend_bytes: i64, "BYTES";
-    /// What clients get for their password: simple, or jwt,sign-method=...,pub-key=...,priv-key=...,ttl=... [default: simple]
+    /// Free space below which only requests that free space are accepted [default: half of the disk, at most 256 MiB]
+    #[arg(value_parser = units::bytes)]
+    reserve_disk_bytes: u64, "BYTES";
+    /// Time between checks of all data for damage; at least 10s [default: 24h]
+    scrub_interval: String, "TIME";
+    /// Size of one file of the Raft log [default: 16 MiB, less on disks below 512 MiB]
+    #[arg(value_parser = units::bytes)]
+    log_segment_bytes: u64, "BYTES";
+
+    ["Requests, memory and threads"]
+    /// Size of the largest request [default: 1572864]
+    #[arg(value_parser = units::bytes)]
+    max_request_bytes: u64, "BYTES";
+    /// Operations in one branch, and conditions, of an etcd transaction; at most 1,024 [default: 128]
+    max_txn_ops: u64, "COUNT";
+    /// Interval of an idle watch's progress notifications [default: 10m]
+    #[arg(alias = "experimental-watch-progress-notify-interval")]
+    watch_progress_notify_interval: String, "TIME";
+    /// Requests per second of each user, or anonymous address; 0 for no limit [default: 0]
+    request_rate_limit: u32, "COUNT";
+    /// Concurrent requests on one connection [default: 65536]
+    max_concurrent_streams: u32, "COUNT";
+    /// Client connections [default: 50000]
+    max_connections: u64, "COUNT";
+    /// Memory that this member may use [default: its container's or service's limit, or all memory]
+    #[arg(value_parser = units::bytes)]
+    memory_limit_bytes: u64, "BYTES";
+    /// Cache for the data on disk [default: 64 MiB, less below 1 GiB of memory]
+    #[arg(value_parser = units::bytes)]
+    cache_bytes: u64, "BYTES";
+    /// Write buffer, doubled during a flush. More means fewer flushes, and a longer replay after a crash [default: 16
+    /// MiB, less below 512 MiB of memory]
+    #[arg(value_parser = units::bytes)]
+    overlay_bytes: u64, "BYTES";
+    /// Memory for the unread events of all watches [default: 67108864]
+    #[arg(value_parser = units::bytes)]
+    watch_buffer_bytes: u64, "BYTES";
+    /// Threads for requests and sockets: one (`compact`) or several (`spread`). `auto` is `compact` on up to two cores
+    /// [default: auto]
+    runtime: String, "KIND";
+
+    ["Logging"]
+    /// `debug`, `info`, `warn` or `error` [default: info]
+    log_level: String, "LEVEL";
+    /// `text` or `json`, on standard error [default: text]
+    log_format: String, "FORMAT";
+    /// File for the audit log; `-` for standard error
+    audit_log: String, "FILE";
+    /// Also audit reads and writes of keys with this prefix; repeatable. Empty means all
+    audit_keys: String, "PREFIX";
+    /// The same for znodes; `/` means all
+    audit_znodes: String, "PREFIX";
+
+    ["Compatibility with etcd"]
+    /// Version reported to etcd's clients [default: 3.6.14]
+    emulated_etcd_version: String, "VERSION";
+    /// Ignored
+    metrics: String, "KIND";
+    /// Ignored
+    logger: String, "NAME";
+    /// Ignored
+    log_outputs: String, "OUTPUTS";
+
+    ["Authentication"]
+    /// Kind of login tokens: `simple`, or `jwt,sign-method=...,pub-key=...,priv-key=...,ttl=...` [default: simple]
     auth_token: String, "KIND";
-    /// Seconds without use after which a simple token ends [default: 300]
+    /// Idle seconds after which a simple token expires [default: 300]
     #[arg(value_parser = units::seconds)]
     auth_token_ttl: u64, "SECONDS";
-    /// Seconds after which a simple token ends even if it is in use [default: 86400]
+    /// Seconds after which it expires even in use. A longer --auth-token-ttl raises the default [default: 86400]
     #[arg(value_parser = units::seconds)]
     auth_token_lifetime: u64, "SECONDS";
-    /// How much work hashing a password is, from 4 to 31; each step doubles it [default: 10]
+    /// Cost of a password check, from 4 to 31 [default: 10]
     bcrypt_cost: u32, "COST";
-    /// The certificate that clients are shown at https:// addresses, with those that signed it (PEM)
+
+    ["TLS"]
+    /// Certificate chain shown to clients
     cert_file: String, "FILE";
-    /// Its private key (PEM)
+    /// Its private key
     key_file: String, "FILE";
-    /// Ask clients for certificates; their common names are their users, once authentication is on [default: false]
+    /// Require client certificates; the common name logs the client in [default: false]
     client_cert_auth: bool, "true|false";
-    /// The authorities whose certificates clients may show (PEM); with it every client must show one
+    /// Require client certificates of these CAs
     trusted_ca_file: String, "FILE";
-    /// The certificate that this member shows where it is a client itself, for --join [default: --cert-file]
+    /// Certificate for --join [default: --cert-file]
     client_cert_file: String, "FILE";
     /// Its private key [default: --key-file]
     client_key_file: String, "FILE";
-    /// Clients' certificates that are revoked (PEM or DER)
+    /// Revoked client certificates (PEM or DER)
     client_crl_file: String, "FILE";
-    /// Only clients whose certificate is for one of these host names
+    /// Accept only client certificates for these hosts
     client_cert_allowed_hostname: String, "HOSTS";
-    /// Encrypt clients' connections with a certificate that this member makes; it proves nothing [default: false]
+    /// Show clients a self-signed certificate, which proves nothing [default: false]
     auto_tls: bool, "true|false";
-    /// The certificate that other members are shown (PEM)
+    /// Certificate shown to other members
     peer_cert_file: String, "FILE";
-    /// Its private key (PEM)
+    /// Its private key
     peer_key_file: String, "FILE";
-    /// Ask members for certificates; --peer-trusted-ca-file does so, too [default: false]
+    /// Require member certificates [default: false]
     peer_client_cert_auth: bool, "true|false";
-    /// The authorities of the members' certificates (PEM)
+    /// Require member certificates of these CAs
     peer_trusted_ca_file: String, "FILE";
-    /// The certificate that this member shows when it connects to others [default: --peer-cert-file]
+    /// Certificate for connections to other members [default: --peer-cert-file]
     peer_client_cert_file: String, "FILE";
     /// Its private key [default: --peer-key-file]
     peer_client_key_file: String, "FILE";
-    /// Members' certificates that are revoked (PEM or DER)
+    /// Revoked member certificates (PEM or DER)
     peer_crl_file: String, "FILE";
-    /// Only members whose certificate has one of these common names
+    /// Accept only member certificates with these common names
     peer_cert_allowed_cn: String, "NAMES";
-    /// Only members whose certificate is for one of these host names
+    /// Accept only member certificates for these hosts
     peer_cert_allowed_hostname: String, "HOSTS";
-    /// Encrypt connections between members with certificates that they make; whoever reaches them may read all
-    /// data [default: false]
+    /// Use self-signed member certificates; whoever reaches the port can read all data [default: false]
     peer_auto_tls: bool, "true|false";
-    /// What members may speak: require (TLS only) or allow (also clear text, while a cluster moves to TLS) [default:
-    /// require, at https:// addresses]
+    /// `allow` also accepts clear text, while you move to TLS [default: `require` at `https://` addresses]
     peer_tls: String, "KIND";
-    /// Years for which a certificate of --auto-tls or --peer-auto-tls is good [default: 1]
+    /// Years for which a self-signed certificate is valid [default: 1]
     self_signed_cert_validity: u32, "YEARS";
-    /// Cipher suites of TLS 1.2, by the names that Go has for them [default: all that are safe]
+    /// Cipher suites of TLS 1.2, by Go's names [default: all safe ones]
     cipher_suites: String, "SUITES";
-    /// The oldest version of TLS that is spoken: TLS1.2 or TLS1.3 [default: TLS1.2]
+    /// Oldest TLS version [default: TLS1.2]
     tls_min_version: String, "VERSION";
-    /// The newest version of TLS that is spoken: TLS1.2 or TLS1.3 [default: TLS1.3]
+    /// Newest TLS version [default: TLS1.3]
     tls_max_version: String, "VERSION";
-    /// Where to answer DNS for services, on UDP and TCP [default: nowhere]
+
+    ["DNS"]
+    /// Addresses to listen on, as `HOST:PORT`. Without them, DNS is off
     dns_listen: String, "HOST:PORT,...";
-    /// The domain that DNS answers for [default: oarlock.]
+    /// Domain [default: oarlock.]
     dns_domain: String, "DOMAIN";
-    /// How long answers of DNS may be kept [default: 5s]
+    /// TTL of the records [default: 5s]
     dns_ttl: String, "TIME";
-    /// A member whose data is older than this answers DNS queries with SERVFAIL [default: no limit]
+    /// A member whose data is older answers SERVFAIL; at least 5s
     dns_max_age: String, "TIME";
-    /// Instances of this zone come first in answers of DNS [default: no zone]
+    /// Zone whose instances come first, if the query names none
     dns_zone: String, "ZONE";
-    /// Records in one answer of DNS, at most [default: 32]
+    /// Records in one response [default: 32]
     dns_max_answers: u32, "COUNT";
-    /// When less than so many of a hundred instances are usable, DNS gives all; 0 for never [default: 0]
+    /// Return all instances if fewer than this percentage is healthy, except for services switched with `name point`
+    /// [default: 0]
     dns_panic_threshold: u32, "PERCENT";
-    /// Answer DNS, whose clients show no token, although authentication is on [default: false]
+    /// Answer everybody, even while authentication is on [default: false]
     dns_anonymous: bool, "true|false";
-    /// Where to listen for ZooKeeper's clients, such as 0.0.0.0:2181 [default: nowhere]
+
+    ["ZooKeeper"]
+    /// Addresses for ZooKeeper clients, as `HOST:PORT`. They count towards --max-connections
     zookeeper_listen: String, "HOST:PORT,...";
-    /// Where to listen for ZooKeeper's clients with TLS; the certificates are those of --cert-file and
-    /// --trusted-ca-file [default: nowhere]
+    /// The same with TLS, and the client port's certificates
     zookeeper_secure_listen: String, "HOST:PORT,...";
-    /// Shortest session timeout that a ZooKeeper client gets; a bare number is milliseconds [default: 4s]
+    /// Shortest session timeout; a bare number is milliseconds [default: 4s]
     #[arg(value_parser = units::milliseconds)]
     zookeeper_min_session_timeout: u64, "TIME";
-    /// Longest session timeout that a ZooKeeper client gets [default: 40s]
+    /// Longest session timeout [default: 40s]
     #[arg(value_parser = units::milliseconds)]
     zookeeper_max_session_timeout: u64, "TIME";
-    /// Bytes of the largest ZooKeeper request, like jute.maxbuffer; at most 10MiB [default: 1048575]
+    /// Largest request (`jute.maxbuffer`); at most 10 MiB [default: 1048575]
     #[arg(value_parser = units::bytes)]
     zookeeper_max_request_bytes: u64, "BYTES";
-    /// Four-letter words to answer besides srvr; * for all, which adds cons, dump, wchs and wchc [default:
+    /// Four-letter words besides `srvr`. `*` adds `cons`, `dump`, `wchs` and `wchc` [default:
     /// ruok,isro,stat,mntr,conf,envi]
     zookeeper_4lw_whitelist: String, "WORDS";
-    /// The user of ZooKeeper clients without a certificate, once authentication is on [default: they are refused]
+    /// With authentication on, user of clients without a certificate [default: they are refused]
     zookeeper_user: String, "NAME";
-    /// A file with the line super:DIGEST, like ZooKeeper's superDigest: this login passes every ACL
+    /// File with `super:DIGEST` (`superDigest`). This login passes every ACL
     zookeeper_super_digest_file: String, "FILE";
-    /// A file with a line NAME:PASSWORD for each ZooKeeper client that logs in with SASL DIGEST-MD5
+    /// File with lines `NAME:PASSWORD`, for SASL DIGEST-MD5
     zookeeper_sasl_users_file: String, "FILE";
-    /// Keytab for ZooKeeper clients that log in with Kerberos; read at each login
+    /// Keytab for Kerberos, read at each login
     zookeeper_keytab: String, "FILE";
-    /// This member's principal, such as zookeeper/HOST@REALM [default: the first in the keytab]
+    /// This member's principal [default: the keytab's first]
     zookeeper_kerberos_principal: String, "NAME";
-    /// Realm of the rule DEFAULT [default: the principal's]
+    /// Realm of the rule `DEFAULT` [default: the principal's]
     zookeeper_kerberos_realm: String, "REALM";
-    /// Parts to remove from clients' principals [default: none]
+    /// Parts to remove from clients' principals: `host`, `realm`
     zookeeper_kerberos_remove: String, "host,realm";
-    /// Rules for clients' names, like auth_to_local [default: DEFAULT]
+    /// ZooKeeper's `auth_to_local` [default: DEFAULT]
     zookeeper_kerberos_rules: String, "RULES";
-    /// Disconnect ZooKeeper clients that use none of these: sasl, digest, x509, ip
+    /// Schemes of which a client needs one: `sasl`, `x509`, `ip`, or `digest`, which accepts any password
     zookeeper_require_login: String, "SCHEMES";
-    /// Keep ZooKeeper clients whose SASL login fails, without that login [default: false]
+    /// Keep clients whose SASL login fails [default: false]
     zookeeper_allow_failed_sasl: bool, "true|false";
-    /// Hash of the scheme digest: SHA-1, SHA-256, SHA-384 or SHA-512 [default: SHA-1]
+    /// `SHA-1`, `SHA-256`, `SHA-384` or `SHA-512` [default: SHA-1]
     zookeeper_digest_algorithm: String, "NAME";
-    /// Ignore ACLs: always, or for exists and watches, like ZooKeeper before 3.8.4 [default: none]
+    /// `all` ignores ACLs; `exists` only for `exists` and watches, like ZooKeeper before 3.8.4 and 3.9.2 [default:
+    /// none]
     zookeeper_skip_acl: String, "all|exists|none";
-    /// The SASL user super matches every sasl entry of an ACL [default: false]
+    /// The SASL user `super` matches every `sasl` entry [default: false]
     zookeeper_sasl_super: bool, "true|false";
     /// SASL users that pass every ACL
     zookeeper_sasl_super_users: String, "NAME,...";
-    /// Subject of a client certificate that passes every ACL
+    /// Subject of a certificate that passes every ACL
     zookeeper_x509_super_user: String, "SUBJECT";
-    /// Taken for etcd's sake and without effect: there is one logger
-    logger: String, "NAME";
-    /// Taken for etcd's sake and without effect: lines go to standard error
-    log_outputs: String, "OUTPUTS";
 }
 
 impl Settings {

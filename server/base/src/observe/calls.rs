@@ -139,13 +139,13 @@ impl Drop for RunningCall {
 
 impl Collector for Calls {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let (name, help) = ("grpc_server_started", "Calls that began");
+        let (name, help) = ("grpc_server_started", "Calls started");
         let mut started = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         for method in self.methods.values() {
             let count = ConstCounter::new(method.started.load(Relaxed));
             count.encode(started.encode_family(&method.labels())?)?;
         }
-        let (name, help) = ("grpc_server_handled", "Calls that ended, by how");
+        let (name, help) = ("grpc_server_handled", "Calls finished, by `grpc_code`");
         let mut handled = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         for method in self.methods.values() {
             for (code, count) in CODES.iter().zip(&method.handled) {
@@ -158,7 +158,7 @@ impl Collector for Calls {
                 }
             }
         }
-        let (name, help) = ("grpc_server_handling_seconds", "Seconds that calls took");
+        let (name, help) = ("grpc_server_handling_seconds", "Duration of calls");
         let mut seconds = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         for method in self.methods.values().filter(|method| method.started.load(Relaxed) > 0) {
             method.seconds.encode(seconds.encode_family(&method.labels())?)?;

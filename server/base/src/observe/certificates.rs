@@ -40,7 +40,7 @@ impl Collector for CertificateMetrics {
         if shown.is_empty() {
             return Ok(());
         }
-        let help = "When the certificate ends that is shown, in seconds since 1970";
+        let help = "Unix time at which the certificate expires";
         let kind = metric_type(&ConstGauge::new(0_i64));
         let mut family = encoder.encode_descriptor("certificate_end_seconds", help, None, kind)?;
         for (whom, shelf) in shown {

@@ -19,7 +19,7 @@ pub(super) fn encode(ledger: &Ledger, encoder: &mut DescriptorEncoder) -> fmt::R
         ledger.refusals(),
     )?;
 
-    let help = "Memory of the client that uses most";
+    let help = "Memory of the largest client, by `user` and `address`; absent below 1 MiB";
     let mut family = encoder.encode_descriptor("largest_client_bytes", help, None, metric_type(&gauge(0)))?;
     // Among small clients, the largest would change with each scrape, and begin a new time series.
     let Some(client) = ledger.largest_client().filter(|client| client.bytes >= 1 << 20) else {

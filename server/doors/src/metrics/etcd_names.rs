@@ -27,22 +27,22 @@ pub(super) fn registry(
 ) -> Registry {
     let mut registry = Registry::default();
     for (name, help, counter) in [
-        ("leader_changes_seen", "Changes of leader seen", &metrics.leader_changes),
+        ("leader_changes_seen", "Leader changes", &metrics.leader_changes),
         ("proposals_failed", "Requests without a leader or an outcome", &metrics.failures),
-        ("heartbeat_send_failures", "Heartbeats that this leader sent late", &metrics.late_heartbeats),
-        ("slow_apply", "Rounds of more than a tenth of a second", &metrics.slow_rounds),
+        ("heartbeat_send_failures", "Heartbeats sent late", &metrics.late_heartbeats),
+        ("slow_apply", "Rounds over 0.1 s", &metrics.slow_rounds),
     ] {
         registry.register(format!("etcd_server_{name}"), help, counter.clone());
     }
     let bytes = metrics.client_bytes.clone();
-    let received = "Bytes read from clients, with what HTTP adds";
+    let received = "Bytes read from clients";
     registry.register("etcd_network_client_grpc_received_bytes", received, bytes.received);
-    let sent = "Bytes written to clients, with what HTTP adds";
+    let sent = "Bytes written to clients";
     registry.register("etcd_network_client_grpc_sent_bytes", sent, bytes.sent);
     let syncs = metrics.sync_seconds.clone();
-    registry.register("etcd_disk_wal_fsync_duration_seconds", "Seconds per sync of the log", syncs);
+    registry.register("etcd_disk_wal_fsync_duration_seconds", "Duration of log syncs", syncs);
     let flushes = metrics.flush_seconds.clone();
-    registry.register("etcd_disk_backend_commit_duration_seconds", "Seconds per flush of the state", flushes);
+    registry.register("etcd_disk_backend_commit_duration_seconds", "Duration of data flushes", flushes);
     registry.register_collector(Box::new(EtcdNames { observed, emulation }));
     registry.register_collector(Box::new(calls.clone()));
     registry
@@ -64,8 +64,8 @@ impl Collector for EtcdNames {
         gauge(&mut encoder, "process_resident_memory_bytes", "Resident memory", usage.resident_bytes)?;
         gauge(&mut encoder, "process_open_fds", "Open file descriptors", usage.open_files)?;
         let max = usage.open_files_max;
-        gauge(&mut encoder, "process_max_fds", "File descriptors that may be open", max)?;
-        counter(&mut encoder, "process_cpu_seconds", "Processor time used", usage.cpu_seconds)
+        gauge(&mut encoder, "process_max_fds", "Limit of file descriptors", max)?;
+        counter(&mut encoder, "process_cpu_seconds", "CPU time", usage.cpu_seconds)
     }
 }
 
@@ -81,9 +81,9 @@ impl EtcdNames {
                 "1 if this member has no vote",
                 u64::from(status.role == RaftRole::Learner),
             ),
-            ("etcd_mvcc_db_total_size_in_bytes", "Bytes of the state", bytes),
-            ("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of the state", bytes),
-            ("etcd_server_quota_backend_bytes", "Bytes that the state may have", self.quota(bytes)),
+            ("etcd_mvcc_db_total_size_in_bytes", "Size of the data", bytes),
+            ("etcd_mvcc_db_total_size_in_use_in_bytes", "Size of the data", bytes),
+            ("etcd_server_quota_backend_bytes", "Quota, or else data plus free space", self.quota(bytes)),
             (
                 "etcd_server_proposals_pending",
                 "Log entries not yet committed",
@@ -91,7 +91,7 @@ impl EtcdNames {
             ),
             ("etcd_debugging_mvcc_current_revision", "Current revision", status.revision.get()),
             ("etcd_debugging_mvcc_compact_revision", "Compacted revision", status.compacted.get()),
-            ("etcd_debugging_mvcc_watcher_total", "Watches on this member", status.watches),
+            ("etcd_debugging_mvcc_watcher_total", "Open watches", status.watches),
         ] {
             gauge(encoder, name, help, value)?;
         }
@@ -110,15 +110,10 @@ impl EtcdNames {
         let version = self.emulation.version;
         let node = self.observed.handle.local_member().node.to_string();
         for (name, help, label, value) in [
-            (
-                "etcd_server_version",
-                "The release that clients are told",
-                "server_version",
-                version.to_string(),
-            ),
+            ("etcd_server_version", "Emulated etcd version", "server_version", version.to_string()),
             (
                 "etcd_cluster_version",
-                "The release of the cluster that clients are told",
+                "Emulated etcd version, without its patch number",
                 "cluster_version",
                 format!("{}.{}", version.major, version.minor),
             ),
@@ -141,9 +136,7 @@ impl EtcdNames {
             ("received_bytes", "Bytes received from a member", "From", |with| {
                 with.received_bytes.load(Relaxed)
             }),
-            ("sent_failures", "Messages to a member that could not be sent", "To", |with| {
-                with.dropped.load(Relaxed)
-            }),
+            ("sent_failures", "Failed messages to a member", "To", |with| with.dropped.load(Relaxed)),
         ];
         for (name, help, label, of) in counts {
             let name = format!("etcd_network_peer_{name}");
@@ -152,7 +145,7 @@ impl EtcdNames {
                 ConstCounter::new(of(with)).encode(family.encode_family(&[(label, peer.to_string())])?)?;
             }
         }
-        let (name, help) = ("etcd_network_peer_round_trip_time_seconds", "Seconds until a member answered");
+        let (name, help) = ("etcd_network_peer_round_trip_time_seconds", "Round-trip time to a member");
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         for (peer, with) in &peers {
             with.round_trips.encode(family.encode_family(&[("To", peer.to_string())])?)?;

@@ -22,24 +22,23 @@ impl fmt::Debug for FindingMetrics {
 impl Collector for FindingMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let one = ConstGauge::new(1_i64);
-        let help = "1, with the id of this member's cluster";
+        let help = "1, with the label `cluster_id`";
         let mut family = encoder.encode_descriptor("cluster_info", help, None, metric_type(&one))?;
         let cluster_id = format!("{:x}", self.0.cluster_id());
         one.encode(family.encode_family(&[("cluster_id", cluster_id.as_str())])?)?;
         let Some(diagnosis) = self.0.latest_diagnosis() else { return Ok(()) };
         let facts = &diagnosis.facts;
-        let help = "Findings of oarlock doctor, as this member sees the cluster";
+        let help = "Problems that `oarlock doctor` reports, by `code`, `severity` and `member`";
         let mut family = encoder.encode_descriptor("findings", help, None, metric_type(&one))?;
         for ((code, member), count) in counts(&diagnosis) {
             let member = escaped(member);
             let labels = [("code", code.name()), ("severity", code.severity().name()), ("member", &member)];
             ConstGauge::new(count).encode(family.encode_family(&labels)?)?;
         }
-        let help = "1, with the state of the cluster in one sentence";
+        let help = "1, with the status in the label `text`";
         let mut family = encoder.encode_descriptor("headline", help, None, metric_type(&one))?;
         one.encode(family.encode_family(&[("text", diagnosis.headline.as_str())])?)?;
-        let help =
-            "0 healthy, 1 unchecked, 2 pending, 3 at risk, 4 broken; with the worst finding in one sentence";
+        let help = "Overall status: 0 healthy, 1 unchecked, 2 pending, 3 at risk, 4 broken";
         let mut family = encoder.encode_descriptor("verdict", help, None, metric_type(&one))?;
         let verdict = diagnosis.public_verdict();
         let text = escaped(&verdict.sentence);
@@ -48,10 +47,10 @@ impl Collector for FindingMetrics {
         let (open, limit) = own.map_or((0, 0), |(_, own)| (own.connections, own.connections_max));
         for (name, help, value) in [
             ("available", "1 if this member reaches a majority with a leader", facts.is_available().into()),
-            ("unchecked", "Parts of the cluster that were not checked", diagnosis.unchecked.len() as u64),
+            ("unchecked", "Parts not checked", diagnosis.unchecked.len() as u64),
             ("alarms", "Raised alarms", (facts.space_alarms.len() + facts.damage_alarms.len()) as u64),
-            ("client_connections", "Open connections of clients", open),
-            ("client_connections_limit", "Connections of clients that may be open", limit),
+            ("client_connections", "Open client connections", open),
+            ("client_connections_limit", "Limit of client connections", limit),
         ] {
             gauge(&mut encoder, name, help, value)?;
         }

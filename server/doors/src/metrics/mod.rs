@@ -47,28 +47,28 @@ impl Exposition {
         let mut counters = |name: &str, help: &str, counter: &Counter| {
             registry.register(name, help, counter.clone());
         };
-        counters("requests", "Requests taken in", &metrics.requests);
-        counters("proposals", "Writes taken in, to be proposed", &metrics.writes);
-        counters("reads", "Reads taken in", &metrics.reads);
-        counters("replies", "Replies given", &metrics.replies);
-        counters("refusals", "Replies that say no", &metrics.refusals);
-        counters("failures", "Replies that promise nothing: no leader, or no outcome", &metrics.failures);
-        counters("watch_frames", "Watch frames handed to connections", &metrics.watch_frames);
-        counters("leader_changes", "Changes of leader seen", &metrics.leader_changes);
-        counters("late_heartbeats", "Heartbeats that this leader sent late", &metrics.late_heartbeats);
-        counters("rounds", "Rounds of the node", &metrics.rounds);
-        counters("slow_rounds", "Rounds of more than a tenth of a second", &metrics.slow_rounds);
-        counters("scrubs", "Checks of all records for damage", &metrics.scrubs);
+        counters("requests", "Requests received", &metrics.requests);
+        counters("proposals", "Writes received", &metrics.writes);
+        counters("reads", "Reads received", &metrics.reads);
+        counters("replies", "Replies sent", &metrics.replies);
+        counters("refusals", "Errors, including clients' mistakes", &metrics.refusals);
+        counters("failures", "Errors caused by the cluster, such as no leader", &metrics.failures);
+        counters("watch_frames", "Messages sent to watchers", &metrics.watch_frames);
+        counters("leader_changes", "Leader changes", &metrics.leader_changes);
+        counters("late_heartbeats", "Heartbeats sent late", &metrics.late_heartbeats);
+        counters("rounds", "Rounds of the main loop", &metrics.rounds);
+        counters("slow_rounds", "Rounds over 0.1 s", &metrics.slow_rounds);
+        counters("scrubs", "Checks for damaged data", &metrics.scrubs);
         counters("client_received_bytes", "Bytes read from clients", &metrics.client_bytes.received);
         counters("client_sent_bytes", "Bytes written to clients", &metrics.client_bytes.sent);
         let inputs = metrics.round_inputs.clone();
-        registry.register("round_batch_size", "Requests and messages gathered by one round", inputs);
+        registry.register("round_batch_size", "Requests and messages per round", inputs);
         let seconds = metrics.round_seconds.clone();
-        registry.register("round_duration_seconds", "Seconds per round of the node", seconds);
+        registry.register("round_duration_seconds", "Duration of rounds", seconds);
         let seconds = metrics.sync_seconds.clone();
-        registry.register("fsync_duration_seconds", "Seconds per sync of the log", seconds);
+        registry.register("fsync_duration_seconds", "Duration of log syncs", seconds);
         let seconds = metrics.flush_seconds.clone();
-        registry.register("flush_duration_seconds", "Seconds per flush of the state", seconds);
+        registry.register("flush_duration_seconds", "Duration of data flushes", seconds);
         metrics.discovery.register(&mut registry);
         let observed = MemberMetrics {
             handle,
@@ -135,33 +135,25 @@ impl MemberMetrics {
         for (name, help, value) in [
             ("is_leader", "1 if this member leads", leads),
             ("has_leader", "1 if a leader is known", led),
-            ("term", "Current term", status.term),
-            ("committed_index", "Highest index known to be committed", status.committed),
-            ("applied_index", "Highest index applied", status.applied),
-            ("durable_index", "Highest index whose effects need no log", status.durable),
-            ("first_index", "First index in the log", status.first),
-            ("last_index", "Last index in the log", status.last),
+            ("term", "Raft term", status.term),
+            ("committed_index", "Newest committed log entry", status.committed),
+            ("applied_index", "Newest applied log entry", status.applied),
+            ("durable_index", "Entry after which a restart replays", status.durable),
+            ("first_index", "Oldest log entry", status.first),
+            ("last_index", "Newest log entry", status.last),
             ("revision", "Current revision", status.revision.get()),
             ("compacted_revision", "Compacted revision", status.compacted.get()),
-            ("sessions", "Live sessions", status.sessions),
-            ("watches", "Watches on this member", status.watches),
-            ("state_bytes", "Bytes of the state on disk", status.state_bytes),
-            ("log_bytes", "Bytes of the log on disk", status.log_bytes),
-            ("overlay_bytes", "Bytes of changes not yet written to the state", status.overlay_bytes),
-            ("members", "Members of the cluster", status.members.len() as u64),
-            (
-                "release_level",
-                "What all members have agreed to understand",
-                status.upgrade.level.get().into(),
-            ),
-            ("quotas", "Quotas for keys, znodes and sessions", status.quotas.count),
-            ("quotas_full", "Quotas that have reached a limit", status.quotas.full),
-            (
-                "quota_used_percent",
-                "Part used of the quota that is nearest to its limit",
-                status.quotas.most_percent,
-            ),
-            ("disk_left_bytes", "Bytes of disk left", self.disk_left.load(Relaxed)),
+            ("sessions", "Sessions and leases", status.sessions),
+            ("watches", "Open watches", status.watches),
+            ("state_bytes", "Data on disk, with history", status.state_bytes),
+            ("log_bytes", "Log on disk", status.log_bytes),
+            ("overlay_bytes", "Changes not yet flushed", status.overlay_bytes),
+            ("members", "Members, including learners", status.members.len() as u64),
+            ("release_level", "Cluster version", status.upgrade.level.get().into()),
+            ("quotas", "Configured quotas", status.quotas.count),
+            ("quotas_full", "Quotas at a limit", status.quotas.full),
+            ("quota_used_percent", "Usage of the fullest quota", status.quotas.most_percent),
+            ("disk_left_bytes", "Free disk space", self.disk_left.load(Relaxed)),
         ] {
             gauge(encoder, name, help, value)?;
         }
@@ -172,7 +164,7 @@ impl MemberMetrics {
     fn encode_upgrade(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let status = self.handle.status_now();
         let metric = ConstGauge::new(1_i64);
-        let help = "1 for each member, or hold, that keeps the release level down";
+        let help = "1 for each `member` and `reason` (`old`, `silent`, `hold`) that delays an upgrade";
         let mut family = encoder.encode_descriptor("upgrade_waits_for", help, None, metric_type(&metric))?;
         for blocker in &status.upgrade.blockers {
             let (reason, member) = match blocker {
@@ -188,30 +180,22 @@ impl MemberMetrics {
     fn encode_traffic(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let turned = self.handle.mailbox().refused_counts();
         for (name, help, value) in [
-            ("mailbox_rejections", "Requests refused because the mailbox was full", &turned.requests),
-            (
-                "share_rejections",
-                "Requests refused because their user or address had more than its share of a queue",
-                &turned.shares,
-            ),
-            (
-                "rate_rejections",
-                "Requests refused because their user or address made too many a second",
-                &turned.rates,
-            ),
-            ("mailbox_peer_drops", "Messages of members dropped because the mailbox was full", &turned.peers),
+            ("mailbox_rejections", "Requests refused for a full queue", &turned.requests),
+            ("share_rejections", "Requests refused for exceeding a tenant's share", &turned.shares),
+            ("rate_rejections", "Requests refused by the rate limit", &turned.rates),
+            ("mailbox_peer_drops", "Received messages dropped for a full queue", &turned.peers),
         ] {
             counter(encoder, name, help, value.load(Relaxed))?;
         }
         type Count = fn(&PeerTraffic) -> &AtomicU64;
         let totals: [(&str, &str, Count); 8] = [
             ("peer_sent_messages", "Messages sent to members", |with| &with.sent),
-            ("peer_sent_bytes", "Bytes of messages sent to members", |with| &with.sent_bytes),
+            ("peer_sent_bytes", "Bytes sent to members", |with| &with.sent_bytes),
             ("peer_received_bytes", "Bytes received from members", |with| &with.received_bytes),
-            ("peer_dropped_messages", "Messages to members dropped before sending", |with| &with.dropped),
-            ("snapshots_sent", "Snapshots delivered to members", |with| &with.snapshots_sent),
-            ("snapshots_failed", "Snapshots given up", |with| &with.snapshots_failed),
-            ("snapshots_received", "Snapshots received whole", |with| &with.snapshots_received),
+            ("peer_dropped_messages", "Messages dropped before sending", |with| &with.dropped),
+            ("snapshots_sent", "Snapshots delivered", |with| &with.snapshots_sent),
+            ("snapshots_failed", "Snapshots not delivered", |with| &with.snapshots_failed),
+            ("snapshots_received", "Snapshots received", |with| &with.snapshots_received),
             ("snapshot_sent_bytes", "Bytes of snapshots sent", |with| &with.snapshot_bytes),
         ];
         for (name, help, of) in totals {
@@ -224,12 +208,12 @@ impl MemberMetrics {
         let usage = ProcessUsage::now();
         gauge(encoder, "process_resident_memory_bytes", "Resident memory", usage.resident_bytes)?;
         gauge(encoder, "process_open_fds", "Open file descriptors", usage.open_files)?;
-        gauge(encoder, "process_max_fds", "File descriptors that may be open", usage.open_files_max)?;
+        gauge(encoder, "process_max_fds", "Limit of file descriptors", usage.open_files_max)?;
         gauge(encoder, "process_threads", "Threads", usage.threads)?;
-        counter(encoder, "process_cpu_seconds", "Processor time used", usage.cpu_seconds)?;
+        counter(encoder, "process_cpu_seconds", "CPU time", usage.cpu_seconds)?;
         counter(encoder, "log_lost_lines", "Log lines that could not be written", lost_lines())?;
         let lost = self.handle.audit_log().map_or(0, |audit| audit.lost_lines());
-        counter(encoder, "audit_lost_lines", "Lines of the audit log that are missing in it", lost)
+        counter(encoder, "audit_lost_lines", "Lines missing from the audit log", lost)
     }
 }
 

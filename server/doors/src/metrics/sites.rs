@@ -11,16 +11,16 @@ pub(super) fn encode(status: &SiteStatus, encoder: &mut DescriptorEncoder) -> fm
     let record = &status.record;
     let leads = record.leading == status.own_site && status.successor.or(record.succeeded_by).is_none();
     gauge(encoder, "site_leads", "1 if this member's site leads", u64::from(leads))?;
-    gauge(encoder, "site_timeline", "Timeline of this member", record.timeline.0)?;
+    gauge(encoder, "site_timeline", "This member's epoch", record.timeline.0)?;
     let covered = seconds(status.covered_lag_ms);
-    let help = "Upper bound for the age of the oldest write that would not survive the loss of a site";
+    let help = "Upper bound for the age of the oldest write that a failover could lose";
     covered.encode(encoder.encode_descriptor(
         "site_covered_lag_seconds",
         help,
         None,
         metric_type(&covered),
     )?)?;
-    let help = "Upper bound for the age of the oldest write that a site lacks";
+    let help = "Upper bound for the age of the oldest write that a `site` lacks";
     let mut family = encoder.encode_descriptor("site_lag_seconds", help, None, metric_type(&covered))?;
     for site in &status.sites {
         seconds(site.lag_ms).encode(family.encode_family(&[("site", record.name(site.site))])?)?;

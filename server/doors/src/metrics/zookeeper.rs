@@ -16,13 +16,13 @@ pub(super) fn encode(
     for (name, help, value) in [
         ("zookeeper_znode_count", "Znodes", status.totals.znodes),
         ("zookeeper_ephemerals_count", "Ephemeral znodes", status.totals.ephemerals),
-        ("zookeeper_approximate_data_size", "Bytes of the paths and data of all znodes", status.totals.bytes),
+        ("zookeeper_approximate_data_size", "Bytes of all paths and data", status.totals.bytes),
         ("zookeeper_watch_count", "Watches of znodes on this member", status.watches),
-        ("zookeeper_num_alive_connections", "Connections of ZooKeeper clients", counts.connections()),
+        ("zookeeper_num_alive_connections", "Open connections", counts.connections()),
     ] {
         gauge(encoder, name, help, value)?;
     }
     let latency = ConstGauge::new(counts.average_latency_ms());
-    let help = "Average latency of ZooKeeper requests since the start, in milliseconds";
+    let help = "Average milliseconds per request since the start";
     latency.encode(encoder.encode_descriptor("zookeeper_avg_latency", help, None, metric_type(&latency))?)
 }
