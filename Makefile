@@ -158,7 +158,8 @@ bounds: setup-tests test-programs previous #t careless clients against members w
 ifdef ONLY
 	$(BOUNDS) --only '$(ONLY)'
 else
-	failed=0; for part in "--combinations 30" "--scenario "{gibibyte,single-deletes,large-list}; do $(BOUNDS) $$part || failed=1; done; \
+	failed=0; for part in "--combinations 30" "--memory 256 --only :ending-together" "--scenario bulk-loads --time 2m" \
+	  "--scenario "{gibibyte,single-deletes,large-list,million-keys}; do $(BOUNDS) $$part || failed=1; done; \
 	./tests/clients/old_tokens.py $(TEST_PROGRAMS) || failed=1; \
 	$(call RUN_IGNORED,bounds) && exit $$failed
 endif
@@ -251,7 +252,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 	$(MAKE) fast TOOLCHAIN='./deploy/old-glibc.sh "$(ROCKSDB)-glibc-2.28"'
 	./deploy/packages/build.sh $(FAST) "$(DIST)"
 
-NIGHTLY := check-clone check-packages year compat console test-all test-long test-optimized conformance findings offline recovery planted \
+NIGHTLY := check-clone check-packages year compat site console test-all test-long test-optimized conformance findings offline recovery planted \
   fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients \
   soak-workers mistakes flipped-bits bounds places etcd-move "controls MINUTES=30"
 nightly-parts:
@@ -320,6 +321,11 @@ crates: #r the client library and the schemas as crates, for programs that have 
 
 doc: setup #o the API documentation
 	cargo doc $(CARGO_FLAGS) --workspace --no-deps
+
+site: #o the manual as a web site with search, with checked links; or elsewhere: make site SITE=FOLDER
+	@./deploy/setup.sh --site
+	python3 -B -m unittest discover -s deploy/site
+	./deploy/site/build.py "$(or $(SITE),$(TARGET)/site)"
 
 sim: setup #t two thousand fresh seeds of the simulator, and a thousand each with several sites and ZooKeeper's clients
 	$(BUILD) --bin sim
