@@ -10,5 +10,6 @@ mod pools;
 mod queue_wake_ups;
 mod recipes;
 mod registry;
+mod rest;
 mod schedules;
 mod sites;

@@ -8,6 +8,7 @@ mod history;
 mod json;
 mod login;
 mod registrations;
+mod rest;
 mod rights;
 mod roles;
 mod runbook;

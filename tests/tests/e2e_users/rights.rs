@@ -225,6 +225,7 @@ const CALLS: &[(&str, PermittedCallers, &str)] = &[
 ];
 
 /// HTTP paths, each with its permitted callers. `$S` and `$X` are the session and the secret of root's instance.
+/// `$L` and `$E` are the tokens of root's lock and leadership.
 const PATHS: &[(&str, &str, PermittedCallers, &str)] = &[
     ("GET", "/v1/services", Users, ""),
     ("GET", "/v1/services/web", Entitled, ""),
@@ -233,6 +234,15 @@ const PATHS: &[(&str, &str, PermittedCallers, &str)] = &[
     ("PUT", "/v1/services/web/2", Entitled, r#"{"address":"127.0.0.1"}"#),
     ("PUT", "/v1/services/web/1/alive", Entitled, r#"{"session":"$S","secret":"$X"}"#),
     ("DELETE", "/v1/services/web/1", Entitled, r#"{"session":"$S","secret":"$X"}"#),
+    ("PUT", "/v1/kv/plain", Entitled, "value"),
+    ("GET", "/v1/kv/plain", Entitled, ""),
+    ("DELETE", "/v1/kv/plain", Entitled, ""),
+    ("POST", "/v1/locks/free", Entitled, ""),
+    ("PUT", "/v1/locks/held?token=$L", Entitled, ""),
+    ("DELETE", "/v1/locks/held?token=$L", Entitled, ""),
+    ("POST", "/v1/elections/vacant", Entitled, ""),
+    ("PUT", "/v1/elections/led?token=$E", Entitled, ""),
+    ("DELETE", "/v1/elections/led?token=$E", Entitled, ""),
     ("POST", "/v3/kv/range", Entitled, r#"{"key":"$K"}"#),
     ("POST", "/v3/maintenance/snapshot", Entitled, "{}"),
     ("POST", "/v1/sites/status", Users, "{}"),
@@ -358,12 +368,16 @@ async fn visit(proof: Proof) {
         serde_json::from_str(&registered.text).unwrap_or_else(|_| panic!("{registered:?}"));
     let field = |name: &str| told[name].as_str().unwrap_or_else(|| panic!("{told}")).to_owned();
     let (session, secret) = (field("session"), field("secret"));
+    let lock = scene.http(&root, ("POST", "/v1/locks/held?ttl=1h"), "").await.text;
+    let leadership = scene.http(&root, ("POST", "/v1/elections/led?ttl=1h"), "").await.text;
+
     let mut wrong = Vec::new();
     for name in ["nobody", "gone", "app", "root"] {
         let caller = scene.caller(name).await;
         for (method, path, whom, body) in PATHS {
             let body = body.replace("$K", "L3NlY3JldA==").replace("$S", &session).replace("$X", &secret);
-            let answer = scene.http(&caller, (method, path), &body).await;
+            let path = path.replace("$L", lock.trim()).replace("$E", leadership.trim());
+            let answer = scene.http(&caller, (method, &path), &body).await;
             if answer.verdict != whom.verdict_for(&caller) {
                 wrong.push(format!("{method} {path} by {name}: {answer:?}"));
                 assert_ne!(answer.verdict, PermissionVerdict::Silent, "{}", wrong.join("\n"));

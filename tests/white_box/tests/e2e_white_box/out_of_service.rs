@@ -234,6 +234,13 @@ async fn open_all_waits(member: &MemberProcess, zookeeper_port: u16) -> OpenWait
 
     let mut waits = OpenWaits::open(member, &[WITHOUT_LEADER, WITH_LEADER, WITH_DATA].concat()).await;
     waits.0.insert("ZooKeeper", open_zookeeper(zookeeper_port).await);
+    post(member, "/v1/locks/b?ttl=1h", "").await;
+    let lock = send_http(member, "POST /v1/locks/b?ttl=1h&wait=1h", "*/*", "").await;
+    waits.0.insert("/v1/locks", expect_end(lock, &["HTTP/1.1 503"]));
+    eventually("the request for the lock waits", async || {
+        post(member, "/v1/api/Locks/Describe", r#"{"name":"Yg=="}"#).await.contains(r#""waiters":"1""#)
+    })
+    .await;
     eventually("four candidates wait behind the holder", async || {
         post(member, "/v3/kv/range", r#"{"key":"YQ==","range_end":"Yg=="}"#).await.contains(r#""count":"5""#)
     })
