@@ -31,7 +31,7 @@ const (
 
 // bystanderAnswer follows each order.
 type bystanderAnswer struct {
-	P99     time.Duration
+	Waits   map[waitKind]waitSummary
 	Failure string
 }
 
@@ -42,7 +42,8 @@ type bystanderProcess struct {
 }
 
 func (b *testBed) spawnBystanders() error {
-	command := exec.CommandContext(b.ctx, "/proc/self/exe", os.Args[1:]...)
+	// A scenario may have changed the server.
+	command := exec.CommandContext(b.ctx, "/proc/self/exe", slices.Concat(os.Args[1:], []string{"--server", *server})...)
 	members := fmt.Sprint(b.members[0].number, b.members[0].firstPort, b.members[1].number, b.members[1].firstPort)
 	command.Env = []string{bystandersVariable + "=" + members}
 	command.Stderr = os.Stderr
@@ -58,17 +59,17 @@ func (b *testBed) spawnBystanders() error {
 	return errorOf(b.bystanders.order(forgetLatencies))
 }
 
-// order returns the p99 since the last forgetLatencies, and an error if a bystander has ever been harmed.
-func (p bystanderProcess) order(order bystanderOrder) (time.Duration, error) {
+// order returns the waits since the last forgetLatencies, and an error if a bystander has ever been harmed.
+func (p bystanderProcess) order(order bystanderOrder) (map[waitKind]waitSummary, error) {
 	fmt.Fprintln(p.orders, order)
 	var answer bystanderAnswer
 	if err := p.answers.Decode(&answer); err != nil {
-		return 0, fmt.Errorf("the bystanders' process has ended: %w", err)
+		return nil, fmt.Errorf("the bystanders' process has ended: %w", err)
 	}
 	if answer.Failure != "" {
-		return answer.P99, errors.New(answer.Failure)
+		return answer.Waits, errors.New(answer.Failure)
 	}
-	return answer.P99, nil
+	return answer.Waits, nil
 }
 
 // serveBystanders is the main function of the bystanders' process.
@@ -77,7 +78,7 @@ func serveBystanders(members string) error {
 	if _, err := fmt.Sscan(members, &target.number, &target.firstPort, &other.number, &other.firstPort); err != nil {
 		return err
 	}
-	group := &bystanderGroup{ctx: context.Background(), holders: map[string]lockHolder{}}
+	group := &bystanderGroup{ctx: context.Background(), holders: map[string]lockHolder{}, latencies: map[waitKind][]time.Duration{}}
 	if err := group.start(&target, &other); err != nil {
 		return err
 	}
@@ -90,11 +91,12 @@ func serveBystanders(members string) error {
 		switch order {
 		case pauseWork:
 			group.active.Lock()
+			group.awaitProbes()
 		case resumeWork:
 			group.active.Unlock()
 		case forgetLatencies:
 			group.mutex.Lock()
-			group.latencies = nil
+			clear(group.latencies)
 			group.mutex.Unlock()
 		}
 		if err := json.NewEncoder(os.Stdout).Encode(group.answer()); err != nil {
@@ -106,10 +108,9 @@ func serveBystanders(members string) error {
 func (g *bystanderGroup) answer() bystanderAnswer {
 	g.mutex.Lock()
 	defer g.mutex.Unlock()
-	answer := bystanderAnswer{Failure: g.failure}
-	if len(g.latencies) > 0 {
-		slices.Sort(g.latencies)
-		answer.P99 = g.latencies[len(g.latencies)*99/100]
+	answer := bystanderAnswer{Waits: map[waitKind]waitSummary{}, Failure: g.failure}
+	for kind, latencies := range g.latencies {
+		answer.Waits[kind] = summarize(latencies)
 	}
 
 	losses := 0

@@ -37,6 +37,21 @@ func (o bystanderOrigin) dial(ctx context.Context, address string) (net.Conn, er
 	return dialer.DialContext(ctx, "tcp", address)
 }
 
+func (o bystanderOrigin) nativeClient(timeout time.Duration) (*oarlock.Client, error) {
+	return oarlock.NewClient(oarlock.Config{
+		Endpoints: []string{o.member.url(clientPort)}, DisableDiscovery: true, User: o.user, Password: password,
+		SessionTimeout: timeout, Logger: slog.New(slog.DiscardHandler),
+		DialOptions: []grpc.DialOption{grpc.WithContextDialer(o.dial)},
+	})
+}
+
+func (o bystanderOrigin) etcdClient() (*clientv3.Client, error) {
+	return clientv3.New(clientv3.Config{
+		Endpoints: []string{o.member.url(clientPort)}, Username: o.user, Password: password,
+		DialTimeout: answerTimeout(), Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithContextDialer(o.dial)},
+	})
+}
+
 // lockHolder is a bystander. Its write fails if the cluster has taken its lock.
 type lockHolder struct {
 	read, write func(context.Context) error
@@ -49,9 +64,11 @@ type bystanderGroup struct {
 	ctx     context.Context
 	holders map[string]lockHolder
 	// active is held for reading during each operation, so that checks can wait for these, and then see a quiet cluster.
-	active    sync.RWMutex
+	active sync.RWMutex
+	// probing is the same for probes, which go on during a pause.
+	probing   sync.RWMutex
 	mutex     sync.Mutex
-	latencies []time.Duration
+	latencies map[waitKind][]time.Duration
 	failure   string
 }
 
@@ -59,11 +76,12 @@ func (g *bystanderGroup) start(target, other *limitedMember) error {
 	protocols := map[string]func(context.Context, bystanderOrigin, string) (lockHolder, error){
 		"native": g.nativeHolder, "etcd": g.etcdHolder, "zookeeper": g.zooKeeperHolder,
 	}
+	origins := []bystanderOrigin{{carelessUser, target}, {otherUser, target}, {otherUser, other}}
 	for protocol, connect := range protocols {
 		if !isOarlock() && protocol != *server {
 			continue
 		}
-		for _, origin := range []bystanderOrigin{{carelessUser, target}, {otherUser, target}, {otherUser, other}} {
+		for _, origin := range origins {
 			name := fmt.Sprintf("%s-%s-%s", protocol, origin.user, origin.member.name())
 			err := retry(g.ctx, setupTimeout, func(ctx context.Context) (err error) {
 				g.holders[name], err = connect(ctx, origin, fmt.Sprint("/", name, "-", time.Now().UnixNano()))
@@ -78,40 +96,36 @@ func (g *bystanderGroup) start(target, other *limitedMember) error {
 	for name, holder := range g.holders {
 		go func() {
 			for pause(g.ctx, 80*time.Millisecond) {
-				g.timeOperation(name, holder.write)
-				g.timeOperation(name, holder.read)
+				g.timeOperation(&g.active, inLogOrder, name, holder.write)
+				g.timeOperation(&g.active, inLogOrder, name, holder.read)
 			}
 		}()
 	}
-	return nil
+	return g.startProbes(origins)
 }
 
 // timeOperation records the time until an operation has succeeded, with all its attempts.
-func (g *bystanderGroup) timeOperation(name string, operation func(context.Context) error) {
-	g.active.RLock()
-	defer g.active.RUnlock()
+func (g *bystanderGroup) timeOperation(open *sync.RWMutex, kind waitKind, name string, operation func(context.Context) error) {
+	open.RLock()
+	defer open.RUnlock()
 	began := time.Now()
 	timeout := answerTimeout()
 	if *scenario != "" {
-		// Removing a gibibyte takes longer than a session lasts. The p99 reports that, and the later steps still run.
+		// Removing a gibibyte may take longer than that. The p99 reports that, and the later steps still run.
 		timeout *= 3
 	}
 	err := retry(g.ctx, timeout, operation)
 
 	g.mutex.Lock()
 	defer g.mutex.Unlock()
-	g.latencies = append(g.latencies, time.Since(began))
+	g.latencies[kind] = append(g.latencies[kind], time.Since(began))
 	if err != nil {
 		g.failure = fmt.Sprintf("bystander %s was not served: %v", name, err)
 	}
 }
 
 func (g *bystanderGroup) nativeHolder(ctx context.Context, origin bystanderOrigin, key string) (lockHolder, error) {
-	client, err := oarlock.NewClient(oarlock.Config{
-		Endpoints: []string{origin.member.url(clientPort)}, DisableDiscovery: true, User: origin.user, Password: password,
-		SessionTimeout: answerTimeout(), Logger: slog.New(slog.DiscardHandler),
-		DialOptions: []grpc.DialOption{grpc.WithContextDialer(origin.dial)},
-	})
+	client, err := origin.nativeClient(sessionTimeout())
 	if err != nil {
 		return lockHolder{}, err
 	}
@@ -130,14 +144,11 @@ func (g *bystanderGroup) nativeHolder(ctx context.Context, origin bystanderOrigi
 }
 
 func (g *bystanderGroup) etcdHolder(ctx context.Context, origin bystanderOrigin, key string) (lockHolder, error) {
-	client, err := clientv3.New(clientv3.Config{
-		Endpoints: []string{origin.member.url(clientPort)}, Username: origin.user, Password: password,
-		DialTimeout: answerTimeout(), Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithContextDialer(origin.dial)},
-	})
+	client, err := origin.etcdClient()
 	if err != nil {
 		return lockHolder{}, err
 	}
-	session, err := concurrency.NewSession(client, concurrency.WithTTL(int(answerTimeout().Seconds())))
+	session, err := concurrency.NewSession(client, concurrency.WithTTL(int(sessionTimeout().Seconds())))
 	if err != nil {
 		return lockHolder{}, err
 	}
@@ -166,7 +177,7 @@ func (g *bystanderGroup) etcdHolder(ctx context.Context, origin bystanderOrigin,
 // zooKeeperHolder holds an ephemeral znode. A disconnection counts as a loss, because Curator then suspends its locks.
 func (g *bystanderGroup) zooKeeperHolder(ctx context.Context, origin bystanderOrigin, path string) (lockHolder, error) {
 	var disconnected atomic.Bool
-	client, _, err := zk.Connect([]string{origin.member.address(zooKeeperPort)}, answerTimeout(),
+	client, _, err := zk.Connect([]string{origin.member.address(zooKeeperPort)}, sessionTimeout(),
 		zk.WithLogger(log.New(io.Discard, "", 0)),
 		zk.WithDialer(func(_, address string, _ time.Duration) (net.Conn, error) { return origin.dial(g.ctx, address) }),
 		zk.WithEventCallback(func(event zk.Event) {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -24,6 +25,9 @@ type carelessLoad interface {
 // requestSender sends the request with a number, and waits for its answer. Streams stay open until the context ends.
 type requestSender func(ctx context.Context, number int) error
 
+// shapesThatSucceed have only ordinary requests, so a member must not refuse them all.
+var shapesThatSucceed = []loadShape{manyAtOnce, largeRecords, uncached, endingTogether}
+
 // errUnrepeatable is a sender's answer if the state that a request needs has ended with its cancellation.
 var errUnrepeatable = errors.New("the request cannot be repeated")
 
@@ -37,6 +41,18 @@ type loadTraits struct {
 	completes bool
 	// spoils means that later cells need a new cluster.
 	spoils bool
+	// heaviest is set if a single request may be large enough for the published bound.
+	heaviest heavyRequest
+}
+
+func (t loadTraits) with(heaviest heavyRequest) loadTraits {
+	t.heaviest = heaviest
+	return t
+}
+
+// allSpoiling is a number of requests that use up their data, or leave too much of it.
+func allSpoiling(count int) loadTraits {
+	return loadTraits{count: count, completes: true, spoils: true}
 }
 
 func times(count int) loadTraits   { return loadTraits{count: count} }
@@ -47,9 +63,9 @@ func megabyteReads() loadTraits { return reading(2 * *memoryMiB) }
 
 var (
 	once         = loadTraits{count: 1, completes: true}
-	onceSpoiling = loadTraits{count: 1, completes: true, spoils: true}
+	onceSpoiling = allSpoiling(1)
 	// connectionLeak exceeds a member's limit of connections.
-	connectionLeak = loadTraits{count: connectionsMax * 11 / 10, completes: true, spoils: true}
+	connectionLeak = allSpoiling(connectionsMax * 11 / 10)
 )
 
 // carelessClient is one run of a load.
@@ -104,6 +120,15 @@ func (cell matrixCell) run(b *testBed, report *cellReport) error {
 		}
 		clients = append(clients, client)
 	}
+	if cell[0].shape == uncached {
+		for _, member := range b.members {
+			if err := member.dropCachedFiles(); err != nil {
+				return fmt.Errorf("set-up: %w", err)
+			}
+		}
+	}
+	report.publishedWait = cell.publishedWait()
+	report.judgesLongestWrite = cell[0].shape == endingTogether
 	b.bystanders.order(forgetLatencies)
 
 	requests, cancel := context.WithCancel(connected)
@@ -131,7 +156,7 @@ func (cell matrixCell) run(b *testBed, report *cellReport) error {
 	disconnect()
 	for _, client := range clients {
 		report.outcomes = append(report.outcomes, client.tally.String())
-		report.fail(client.tally.verdict(len(cell) == 1 && client.shape == manyAtOnce))
+		report.fail(client.tally.verdict(len(cell) == 1 && slices.Contains(shapesThatSucceed, client.shape)))
 		for _, cleanup := range client.cleanups {
 			if !report.harmed {
 				cleanup()
@@ -148,7 +173,9 @@ func (cell matrixCell) run(b *testBed, report *cellReport) error {
 // work sends all requests at once, and returns when they are answered or the cell's time is over.
 func (c *carelessClient) work(ctx context.Context, senders *sync.WaitGroup) {
 	limit := *cellTime
-	if c.load.traits().completes {
+	if c.shape == endingTogether {
+		limit = stepTimeout
+	} else if c.load.traits().completes {
 		limit = max(limit, answerTimeout())
 	}
 	working, finish := context.WithTimeout(ctx, limit)

@@ -18,7 +18,6 @@ import (
 )
 
 const (
-	p99Max = 250 * time.Millisecond
 	// cancelledWorkMax is the processor time that a member may use after its client has cancelled everything.
 	cancelledWorkMax = time.Second
 	// chargeTolerance allows for the requests of bystanders and checks, in bytes.
@@ -30,12 +29,16 @@ type cellReport struct {
 	name     string
 	runtime  string
 	peakMiB  int64
-	p99      time.Duration
+	waits    map[waitKind]waitSummary
 	took     time.Duration
 	outcomes []string
 	faults   []string
 	// harmed is true if the next cell needs a new cluster.
 	harmed bool
+	// publishedWait raises the limits of writes and linearizable reads, beside heavy requests.
+	publishedWait time.Duration
+	// judgesLongestWrite limits the longest wait of writes and linearizable reads, and not only their p99.
+	judgesLongestWrite bool
 }
 
 // fail records a fault after which the cluster is still usable.
@@ -55,12 +58,17 @@ func (r *cellReport) String() string {
 	if len(r.faults) > 0 {
 		verdict = "FAILED"
 	}
-	p99 := "-"
-	if r.p99 > 0 {
-		p99 = fmt.Sprint(r.p99.Milliseconds())
+	return fmt.Sprintf("%-6s %-48s %-7s %4d MiB  writes %v ms  keep-alives %v ms %5.1f s  %s", verdict, r.name, r.runtime,
+		r.peakMiB, r.waits[inLogOrder], r.waits[keepAlives], r.took.Seconds(), strings.Join(slices.Concat(r.outcomes, r.faults), " | "))
+}
+
+// print prints the line of a scenario's step, and returns an error if the step has failed.
+func (r *cellReport) print() error {
+	fmt.Println(r)
+	if len(r.faults) > 0 {
+		return errors.New(r.name + " failed")
 	}
-	return fmt.Sprintf("%-6s %-48s %-7s %4d MiB  p99 %4s ms %5.1f s  %s", verdict, r.name, r.runtime, r.peakMiB,
-		p99, r.took.Seconds(), strings.Join(slices.Concat(r.outcomes, r.faults), " | "))
+	return nil
 }
 
 // judge does the work of a cell, and checks its effects on members and bystanders.
@@ -82,12 +90,12 @@ func (b *testBed) judge(name string, work func(*testBed, *cellReport) error) *ce
 	b.bystanders.order(forgetLatencies)
 	report.harm(work(b, report))
 
-	p99, err := b.bystanders.order(pauseWork)
+	waits, err := b.bystanders.order(pauseWork)
 	defer b.bystanders.order(resumeWork)
-	report.p99 = p99
+	report.waits = waits
 	report.harm(err)
-	if p99 >= p99Max && !*untimed {
-		report.fail(fmt.Errorf("the bystanders' p99 is not below %v", p99Max))
+	if !*untimed {
+		report.checkWaits()
 	}
 	if isOarlock() && !report.harmed {
 		report.harm(b.checkDigests())

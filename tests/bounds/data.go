@@ -39,6 +39,9 @@ func (s setupStep) undoneBy(undo setupStep) setupStep {
 }
 
 const (
+	// largeRecordCount is the usual number of records of 1 MB in a cell. Reading them all takes a member over 250 ms.
+	largeRecordCount = 400
+
 	megabyte = `"random:1000000"`
 	// metadata4K is the largest metadata of a claim or of a pool's member.
 	metadata4K = ` metadata:"random:4096"`
@@ -78,8 +81,10 @@ var (
 			undoneBy(single("native/Sessions/Close", `session:$session`+secret))
 	ownLease = single("etcd/Lease/LeaseGrant", `ID:$session TTL:3600`).undoneBy(single("etcd/Lease/LeaseRevoke", `ID:$session`))
 	keyEach  = forEach("etcd/KV/Put", `key:"/$own/$n"`)
-	smallPut = single("etcd/KV/Put", `key:"/$own" value:"value"`)
-	largePut = single("etcd/KV/Put", `key:"/$own" value:`+megabyte)
+	// recordEach gives each request a large record of its own.
+	recordEach = forEach("etcd/KV/Put", `key:"/$own/$n" value:`+megabyte)
+	smallPut   = single("etcd/KV/Put", `key:"/$own" value:"value"`)
+	largePut   = single("etcd/KV/Put", `key:"/$own" value:`+megabyte)
 
 	removeUsers = forEach("etcd/Auth/UserDelete", `name:"u$id"`)
 	removeRoles = forEach("etcd/Auth/RoleDelete", `role:"r$id"`)
@@ -107,7 +112,23 @@ func leakedInstances() setupStep {
 // moreThanMemory stores values of 100 kB below /$own/ that do not fit into a member's memory together.
 func moreThanMemory(fields string) setupStep {
 	puts := repeat(10, `success{request_put{key:"/$own/$n/#" value:"zeros:100000" `+fields+`}}`)
-	return setupStep{kind: "etcd/KV/Txn", text: puts, count: *memoryMiB * 11 / 10}
+	return setupStep{kind: "etcd/KV/Txn", text: puts, count: valuesOverMemory() / 10}
+}
+
+// valuesOverMemory is the number of values of 100 kB that exceed a member's memory.
+func valuesOverMemory() int { return *memoryMiB * 11 }
+
+// onLargeRecords returns a load of small requests, each for the record /$own/$n.
+func onLargeRecords(text string) rpcLoad {
+	return rpc(text, recordEach).sized(allSpoiling(largeRecordCount))
+}
+
+// keysOfEach attaches hundreds of small keys to the session or lease of each request.
+func keysOfEach(hundreds int) (steps []setupStep) {
+	for hundred := range hundreds {
+		steps = append(steps, forEach("etcd/KV/Txn", hundredPuts(fmt.Sprintf(`key:"/$own/$n/%d/#" lease:$id`, hundred))))
+	}
+	return steps
 }
 
 // ownKeys stores thousands of small keys below /$own/.

@@ -55,6 +55,8 @@ type pageLoad struct {
 	request, body string
 	size          loadTraits
 	setup         []setupStep
+	// tokenFrom is a template of a request that is sent once for each number. The body of its response becomes $token.
+	tokenFrom string
 	// events asks for server-sent events.
 	events    bool
 	meanwhile setupStep
@@ -77,7 +79,14 @@ func (l pageLoad) prepare(c *carelessClient) (requestSender, error) {
 	c.repeatMeanwhile(l.meanwhile)
 
 	headers := "Authorization: " + c.bed.token(carelessUser) + "\r\n"
-	headers += c.expand("Oarlock-Session: $session\r\nOarlock-Secret: "+hexSecret+"\r\n", 0)
+	if strings.Contains(l.request, " /v1/services") {
+		headers += c.expand("Oarlock-Session: $session\r\nOarlock-Secret: "+hexSecret+"\r\n", 0)
+	}
+	if l.tokenFrom != "" {
+		if err := c.fetchTokens(l.tokenFrom, headers); err != nil {
+			return nil, err
+		}
+	}
 	if strings.HasPrefix(c.kind, "console/") {
 		var err error
 		if headers, err = c.logInToConsole(); err != nil {
@@ -88,8 +97,9 @@ func (l pageLoad) prepare(c *carelessClient) (requestSender, error) {
 		headers += "Accept: text/event-stream\r\n"
 	}
 
+	body := []byte(l.body)
 	return func(ctx context.Context, number int) error {
-		return c.exchangeHTTP(ctx, c.expand(l.request, number), headers, []byte(l.body), func(response *http.Response) error {
+		return c.exchangeHTTP(ctx, c.expand(l.request, number), headers, body, func(response *http.Response) error {
 			if response.StatusCode >= 300 && strings.HasPrefix(l.request, "GET") {
 				return errors.New("redirected to " + response.Header.Get("Location"))
 			}
@@ -99,6 +109,22 @@ func (l pageLoad) prepare(c *carelessClient) (requestSender, error) {
 			return discard(response.Body)
 		})
 	}, nil
+}
+
+// fetchTokens sends a request for each number, and keeps the body of its response as $token.
+func (c *carelessClient) fetchTokens(request, headers string) error {
+	return inParallel(c.count, 32, func(number int) error {
+		key := c.expand("Idempotency-Key: token-of-request-$id\r\n", number)
+		return c.bed.eventually(answerTimeout(), func(ctx context.Context) error {
+			ctx, disconnect := context.WithCancel(ctx)
+			defer disconnect()
+			return c.exchangeHTTP(ctx, c.expand(request, number), headers+key, nil, func(response *http.Response) error {
+				token, err := io.ReadAll(response.Body)
+				c.tokens.Store(number, strings.TrimSpace(string(token)))
+				return err
+			})
+		})
+	})
 }
 
 // logInToConsole returns the headers of a browser that has logged in.

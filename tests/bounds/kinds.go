@@ -18,6 +18,8 @@ import (
 type loadGenerator struct {
 	// ordinary has small requests, large has large values, and many has requests that touch many records.
 	ordinary, large, many carelessLoad
+	// records has small requests, each on another large record. In ending, many sessions end together.
+	records, ending carelessLoad
 	// leftOut is the reason why the kind is not tested.
 	leftOut string
 }
@@ -38,8 +40,8 @@ func requestKinds() (kindTable, error) {
 	kinds := kindTable{}
 	for _, table := range []func() kindTable{
 		nativeKeyKinds, nativeSessionKinds, nativeLockKinds, nativePoolKinds, nativeAuthKinds, nativeOperatorKinds,
-		etcdKeyKinds, etcdLeaseKinds, etcdOperatorKinds, routeKinds, consoleKinds, dnsKinds, znodeReadKinds, znodeWriteKinds,
-		zooKeeperSessionKinds,
+		etcdKeyKinds, etcdLeaseKinds, etcdOperatorKinds, routeKinds, restKinds, consoleKinds, dnsKinds, znodeReadKinds,
+		znodeWriteKinds, zooKeeperSessionKinds,
 	} {
 		maps.Copy(kinds, table())
 	}

@@ -11,6 +11,16 @@ const (
 // fifthOfKeys selects about 20,000 of smallKeys.
 const fifthOfKeys = `key:"/many/2" range_end:"/many/4" `
 
+// comparesSmallKeys is a condition on all of smallKeys.
+var comparesSmallKeys = heavyRequest{comparedKeys: 100_000}
+
+func deletingOverMemory() loadTraits {
+	return onceSpoiling.with(heavyRequest{deletedKeys: valuesOverMemory()})
+}
+func endingOverMemory() loadTraits {
+	return onceSpoiling.with(heavyRequest{sessionKeys: valuesOverMemory()})
+}
+
 func etcdKeyKinds() kindTable {
 	ranges := loadGenerator{
 		ordinary: rpc(`key:"/small"`, smallKey).sized(times(5000)),
@@ -27,21 +37,25 @@ func etcdKeyKinds() kindTable {
 		"etcd/KV/Range":       ranges,
 		"etcd/KV/RangeStream": ranges,
 		"etcd/KV/Range,list":  {large: rpc(below("/large"), largeKeys).sized(reading(100))},
+		"etcd/KV/Range,names": {records: onLargeRecords(`key:"/$own/$n" keys_only:true`)},
 		"etcd/KV/Range,sort":  {many: rpc(below("/many")+`sort_order:DESCEND sort_target:MOD limit:10`, smallKeys).sized(times(50))},
 		"etcd/KV/Put": {
 			ordinary: rpc(`key:"/$own/$n" value:"value"`).sized(times(5000)),
 			large:    rpc(`key:"/$own" prev_kv:true value:` + megabyte).sized(megabyteReads()),
+			records:  onLargeRecords(`key:"/$own/$n" value:"v"`),
 		},
 		"etcd/KV/Put,keep-value": {large: rpc(`key:"/$own" ignore_value:true prev_kv:true`, largePut).sized(megabyteReads())},
 		"etcd/KV/DeleteRange": {
 			ordinary: rpc(`key:"/$own/$n"`, keyEach),
-			large:    rpc(below("/$own")+`prev_kv:true`, moreThanMemory("")).sized(onceSpoiling),
-			many:     rpc(below("/$own")+`prev_kv:true`, ownKeys(50, "")).sized(once),
+			large:    rpc(below("/$own")+`prev_kv:true`, moreThanMemory("")).sized(deletingOverMemory()),
+			many:     rpc(below("/$own")+`prev_kv:true`, ownKeys(50, "")).sized(once.with(heavyRequest{deletedKeys: 50_000})),
+			records:  onLargeRecords(`key:"/$own/$n"`).sized(allSpoiling(1000)),
 		},
 		"etcd/KV/Txn": {
 			ordinary: rpc(put).sized(times(2000)),
 			large:    rpc(put+repeat(3, `success{request_range{key:"/large/0"}}`), largeKeys).sized(megabyteReads()),
-			many:     rpc(`compare{target:MOD result:LESS mod_revision:1099511627776 `+below("/many")+`}`+put, smallKeys),
+			many:     rpc(`compare{target:MOD result:LESS mod_revision:1099511627776 `+below("/many")+`}`+put, smallKeys).sized(times(300).with(comparesSmallKeys)),
+			records:  onLargeRecords(`compare{key:"/$own/$n" target:VERSION version:1}` + put),
 		},
 		"etcd/KV/Txn,read-only": {large: rpc(repeat(30, `success{request_range{key:"/large/0"}}`), largeKeys).sized(reading(100))},
 		"etcd/KV/Compact":       compactions(`physical:true`),
@@ -57,7 +71,7 @@ func etcdKeyKinds() kindTable {
 // compactions removes the history that other cells read, including that of many deleted keys.
 func compactions(fields string) loadGenerator {
 	load := rootRPC(`revision:$token `+fields, ownKeys(20, ""), single("etcd/KV/DeleteRange", below("/$own")), keyEach.giving("revision"))
-	return loadGenerator{ordinary: load.sized(loadTraits{count: 300, completes: true, spoils: true})}
+	return loadGenerator{ordinary: load.sized(allSpoiling(300))}
 }
 
 func etcdLeaseKinds() kindTable {
@@ -77,11 +91,13 @@ func etcdLeaseKinds() kindTable {
 	queue := rpc(`name:"/$own" lease:$id`, leaseEach).sized(times(1000))
 
 	return kindTable{
-		"etcd/Lease/LeaseGrant": {ordinary: rpc(`TTL:2`).sized(times(5000))},
+		"etcd/Lease/LeaseGrant":       {ordinary: rpc(`TTL:2`).sized(times(5000)), ending: expiryLoad{leases: 1000, keysEach: 1000}},
+		"etcd/Lease/LeaseGrant,large": {ending: expiryLoad{leases: 24, keysEach: 15_000}},
 		"etcd/Lease/LeaseRevoke": {
 			ordinary: rpc(`ID:$id`, leaseEach),
-			large:    rpc(`ID:$session`, ownLease, moreThanMemory("lease:$session")).sized(onceSpoiling),
+			large:    rpc(`ID:$session`, ownLease, moreThanMemory("lease:$session")).sized(endingOverMemory()),
 			many:     rpc(`ID:$session`, ownLease, ownKeys(10, "lease:$session")).sized(once),
+			ending:   rpc(`ID:$id`, append([]setupStep{leaseEach}, keysOfEach(10)...)...).sized(allSpoiling(200)),
 		},
 		"etcd/Lease/LeaseKeepAlive": {ordinary: rpc(`ID:$session`, ownLease).awaiting("TTL").sized(times(5000))},
 		"etcd/Lease/LeaseTimeToLive": {

@@ -2,6 +2,8 @@
 
 package main
 
+import "strings"
+
 func routeKinds() kindTable {
 	const path = " /v1/services/$own/i-$n"
 	registered := []setupStep{ownSession, forEach("etcd/KV/Put", instance("$own/i-$n", "127.0.0.1")+` lease:$session`)}
@@ -44,12 +46,39 @@ func routeKinds() kindTable {
 	}
 }
 
+func restKinds() kindTable {
+	kinds := kindTable{
+		"http/get/v1/kv/{*key}": {ordinary: get("/v1/kv//small", smallKey), large: getLarge("/v1/kv//large/0", largeKeys)},
+		"http/put/v1/kv/{*key}": {
+			ordinary: pageLoad{request: "PUT /v1/kv//$own/$n", body: "value"},
+			large:    pageLoad{request: "PUT /v1/kv//$own", body: strings.Repeat("v", 1_000_000), size: times(2 * *memoryMiB)},
+		},
+		"http/delete/v1/kv/{*key}": {ordinary: pageLoad{request: "DELETE /v1/kv//$own/$n", setup: []setupStep{keyEach}}},
+	}
+	for _, root := range []string{"/v1/locks/", "/v1/elections/"} {
+		withToken := func(method string) loadGenerator {
+			path := root + "$own/$n"
+			return loadGenerator{ordinary: pageLoad{request: method + path + "?token=$token", tokenFrom: "POST " + path + "?ttl=2m"}}
+		}
+		queue := "POST " + root + "$own?ttl=10s&wait=1m&value=" + strings.Repeat("v", 4096)
+		kinds["http/post"+root+"{*name}"] = loadGenerator{
+			ordinary: pageLoad{request: "POST " + root + "$own/$n?ttl=10s"},
+			many:     pageLoad{request: queue, size: times(2000)},
+		}
+		kinds["http/put"+root+"{*name}"] = withToken("PUT ")
+		kinds["http/delete"+root+"{*name}"] = withToken("DELETE ")
+	}
+	return kinds
+}
+
 func consoleKinds() kindTable {
 	live := get("/console/keys?prefix=/many/1/", smallKeys)
 	live.events = true
 	live.meanwhile = smallPut
 	revision := forEach("etcd/KV/Range", `key:"/none"`).giving("revision")
 	deleteKeys := single("etcd/KV/DeleteRange", below("/$own"))
+	ofLargePool := get("/console/pools?pool=$own", largePool)
+	ofLargePool.size = times(300).with(wholeLargePool)
 
 	return kindTable{
 		"console/": {ordinary: get("/console/")},
@@ -68,7 +97,7 @@ func consoleKinds() kindTable {
 		},
 		"console/sessions": {ordinary: get("/console/sessions", manyLeases), many: get("/console/sessions?id=8", sharedLease, leasedKeys)},
 		"console/services": {ordinary: get("/console/services", manyServices), many: get("/console/services?service=large", largeService)},
-		"console/pools":    {ordinary: get("/console/pools", smallPool), many: get("/console/pools?pool=$own", largePool)},
+		"console/pools":    {ordinary: get("/console/pools", smallPool), many: ofLargePool},
 		"console/znodes":   {ordinary: get("/console/znodes?path=/")},
 		"console/work":     {ordinary: get("/console/work")},
 		"console/recovery": {ordinary: get("/console/recovery")},

@@ -14,6 +14,8 @@ var (
 	deletePool = single("native/Pools/Delete", `pool:"$own" force:true`)
 	smallPool  = single("native/Pools/Create", `pool:"$own" shards{slots:300}`).undoneBy(deletePool)
 	largePool  = single("native/Pools/Create", `pool:"$own" shards{slots:16384}`).undoneBy(deletePool)
+	// wholeLargePool is the creation or deletion of such a pool.
+	wholeLargePool = heavyRequest{shards: 16384}
 )
 
 func nativeKeyKinds() kindTable {
@@ -38,19 +40,21 @@ func nativeKeyKinds() kindTable {
 		},
 		"native/Kv/Delete": {
 			ordinary: rpc(`range{key:"/$own/$n"}`, keyEach),
-			large:    rpc(`first_keys{limit:100000 `+ownRange+`}`, moreThanMemory("")).sized(onceSpoiling),
-			many:     rpc(ownRange, ownKeys(50, "")).sized(once),
+			large:    rpc(`first_keys{limit:100000 `+ownRange+`}`, moreThanMemory("")).sized(deletingOverMemory()),
+			many:     rpc(ownRange, ownKeys(50, "")).sized(once.with(heavyRequest{deletedKeys: 50_000})),
+			records:  onLargeRecords(`range{key:"/$own/$n"}`),
 		},
 		"native/Kv/Txn": {
 			ordinary: rpc(`txn{` + put + `}`).sized(times(2000)),
 			large:    rpc(`txn{`+put+repeat(3, `then{range{range{key:"/large/0"}}}`)+`}`, largeKeys).sized(megabyteReads()),
-			many:     rpc(heavyTxn, smallKeys),
+			many:     rpc(heavyTxn, smallKeys).sized(times(300).with(comparesSmallKeys)),
 		},
 		"native/Kv/Txn,append": {large: rpc(`txn{then{update{key:"/$own" append:"x"}}}`, largePut).sized(megabyteReads())},
 		"native/Kv/GetOutcome": {ordinary: rpc(`idempotency_key:"$own"`, remembered)},
 		"native/Kv/CheckToken": {
 			ordinary: rpc(`guard{key:"/small" token:1}`, smallKey),
 			large:    rpc(`guard{key:"/large/0" token:1}`, largeKeys),
+			records:  onLargeRecords(`guard{key:"/$own/$n" token:1}`),
 		},
 		"native/Watch/Watch": {
 			ordinary: watch.during(smallPut).sized(times(5000)),
@@ -68,8 +72,10 @@ func onStream(count int, operation string, setup ...setupStep) rpcLoad {
 
 func nativeSessionKinds() kindTable {
 	sessionEach := forEach("native/Sessions/Open", `id:$id timeout_ms:60000`+secret)
+	locksEach := forEach("native/Locks/Acquire", repeat(64, `parts{name:"$own/$n/#" kind{}}`)+`claim{session:$id request:1}`)
 	const watch = `watch{watch_id:# range{key:"/$own"}}`
 	const acquire = `object{acquire{parts{name:"$own" kind{}} wait:true claim{session:$session request:$id#}}}`
+	heavyTxns := onStream(3, `txn{`+heavyTxn+`}`, smallKeys).sized(times(100).with(comparesSmallKeys))
 
 	return kindTable{
 		"native/Sessions/Open":      {ordinary: rpc(`timeout_ms:500`).sized(times(5000))},
@@ -78,6 +84,7 @@ func nativeSessionKinds() kindTable {
 		"native/Sessions/Close": {
 			ordinary: rpc(`session:$id`+secret, sessionEach),
 			many:     rpc(`session:$session`+secret, ownSession, ownKeys(10, "lease:$session")).sized(once),
+			ending:   rpc(`session:$id`+secret, sessionEach, locksEach).sized(allSpoiling(500)),
 		},
 		"native/Sessions/Get": {
 			ordinary: rpc(`session:$session`, ownSession),
@@ -104,9 +111,9 @@ func nativeSessionKinds() kindTable {
 		},
 		"stream/pool_query": {
 			ordinary: onStream(20, `pool_query{list{}}`, smallPool),
-			many:     onStream(20, `pool_query{describe{pool:"$own"}}`, largePool).sized(reading(100)),
+			many:     onStream(20, `pool_query{describe{pool:"$own"}}`, largePool).sized(reading(100).with(wholeLargePool)),
 		},
-		"stream/txn":           {ordinary: onStream(20, `txn{txn{then{put{key:"/$own"}}}}`), many: onStream(3, `txn{`+heavyTxn+`}`, smallKeys)},
+		"stream/txn":           {ordinary: onStream(20, `txn{txn{then{put{key:"/$own"}}}}`), many: heavyTxns},
 		"stream/delete":        {ordinary: onStream(20, `delete{range{key:"/$own/$n"}}`, keyEach)},
 		"stream/cancel_watch":  {ordinary: onStream(20, watch+`} ops{id:100# cancel_watch{watch_id:#}`)},
 		"stream/check_token":   {ordinary: onStream(20, `check_token{guard{key:"/small" token:1}}`, smallKey)},
@@ -116,6 +123,13 @@ func nativeSessionKinds() kindTable {
 		"stream/object":        {ordinary: onStream(9, acquire, ownSession)},
 		"stream/pool":          {ordinary: onStream(9, `pool{pause{pool:"$own" for_ms:1000}}`, smallPool)},
 	}
+}
+
+// endOfClaims is the end of a session that has asked for this many locks. The members' memory limits how many it got.
+func endOfClaims(count int) heavyRequest {
+	const claimsPerMiB = 268
+	applyingMiB := *memoryMiB/4 - 32
+	return heavyRequest{locks: min(count, applyingMiB*claimsPerMiB)}
 }
 
 func nativeLockKinds() kindTable {
@@ -131,6 +145,11 @@ func nativeLockKinds() kindTable {
 		return loadGenerator{ordinary: rpc(text, append([]setupStep{ownSession, acquire(fields)}, further...)...)}
 	}
 	candidate := forEach("native/Locks/Acquire", `parts{name:"$own/$n" `+election+`} wait:true claim`+second)
+	// These claims wait for only 64 locks, so they count as records.
+	var endOfWaits heavyRequest
+	if leaked := endOfClaims(4 * *memoryMiB * 64); leaked.locks > 10_000 {
+		endOfWaits = leaked
+	}
 	query := func(ordinary, many, until string) loadGenerator {
 		return loadGenerator{
 			ordinary: rpc(ordinary, ownSession, sharedSession, leader).awaiting(until),
@@ -142,10 +161,10 @@ func nativeLockKinds() kindTable {
 		"native/Locks/Acquire": {
 			ordinary: rpc(`parts{name:"$own" kind{}} wait:true`+claim, ownSession).sized(times(2000)),
 			large:    rpc(`parts{name:"$own" kind{}} wait:true`+claim+metadata4K, ownSession).sized(times(2000)),
-			many:     rpc(repeat(64, `parts{name:"$own/$n/#" kind{}}`)+claim, ownSession),
+			many:     rpc(repeat(64, `parts{name:"$own/$n/#" kind{}}`)+claim, ownSession).sized(times(300).with(endOfClaims(300 * 64))),
 		},
 		"native/Locks/Acquire,leak": {large: rpc(repeat(64, `parts{name:"$own/#" kind{}}`)+`wait:true`+claim+metadata4K, ownSession).
-			sized(loadTraits{count: 4 * *memoryMiB, completes: true})},
+			sized(loadTraits{count: 4 * *memoryMiB, completes: true, heaviest: endOfWaits})},
 		"native/Locks/Release":           holding(`holds`+held, mutex),
 		"native/Locks/Cancel":            holding(`name:"$own/$n" claim`+second, election, candidate),
 		"native/Locks/Downgrade":         holding(`held`+held, `kind{kind:READ_WRITE}`),
@@ -184,9 +203,11 @@ func nativePoolKinds() kindTable {
 	small := func(text string, further ...setupStep) rpcLoad {
 		return rpc(text, append([]setupStep{smallPool, ownSession, join}, further...)...)
 	}
-	large := func(text string) rpcLoad { return rpc(text, largePool, ownSession, join) }
+	large := func(text string) rpcLoad {
+		return rpc(text, largePool, ownSession, join).sized(times(300).with(wholeLargePool))
+	}
 	query := func(text, until string) loadGenerator {
-		return loadGenerator{ordinary: small(text).awaiting(until), many: large(text).awaiting(until).sized(reading(300))}
+		return loadGenerator{ordinary: small(text).awaiting(until), many: large(text).awaiting(until).sized(reading(300).with(wholeLargePool))}
 	}
 	numbers := func(fields, list string) loadGenerator {
 		item := list + `{shard:"#" number:2}`
@@ -196,9 +217,9 @@ func nativePoolKinds() kindTable {
 	return kindTable{
 		"native/Pools/Create": {
 			ordinary: rpc(poolEach(4).text).undoneBy(deleteEach),
-			many:     rpc(poolEach(16384).text).undoneBy(deleteEach).sized(times(20)),
+			many:     rpc(poolEach(16384).text).undoneBy(deleteEach).sized(times(20).with(wholeLargePool)),
 		},
-		"native/Pools/Delete":         {ordinary: rootRPC(deleteEach.text, poolEach(4)), many: large(deletePool.text).asRoot().sized(once)},
+		"native/Pools/Delete":         {ordinary: rootRPC(deleteEach.text, poolEach(4)), many: large(deletePool.text).asRoot().sized(once.with(wholeLargePool))},
 		"native/Pools/SetPolicy":      {ordinary: small(pool + `policy{handoff_ms:1000 moves_per_minute:600 tolerance_percent:20 moves_max:1$n}`)},
 		"native/Pools/AddShards":      {ordinary: rpc(addShards.text, named)},
 		"native/Pools/RemoveShards":   {ordinary: rpc(pool+repeat(50, `shards:"$n/#"`), named, addShards)},

@@ -119,11 +119,21 @@ func znodeWriteKinds() kindTable {
 		return multis(5, wire.OpMulti, copies(20, wire.Request{Op: wire.OpCheck, Path: path, Version: wire.AnyVersion}))
 	}
 	container := wire.Request{Op: wire.OpCreateContainer, Path: "~/#", ACL: wire.Open, Flags: wire.Container}
-	blobs := scaled(*memoryMiB * 11)
+	blobs := scaled(valuesOverMemory())
 	createBlobs := func(flags int32) znodeRequests {
 		return copies(blobs, wire.Create("~/#", string(make([]byte, 100_000)), flags))
 	}
 	closeSession := copies(1, wire.Request{Op: wire.OpClose})
+	records := scaled(largeRecordCount)
+	onRecords := func(pipeline znodeRequests) znodeLoad {
+		return znodeLoad{first: copies(records, wire.Create("~/#", string(value), wire.Persistent)), pipeline: pipeline, size: onceSpoiling}
+	}
+	checkEach := func(home string) (requests []wire.Request) {
+		for _, check := range copies(records, wire.Request{Op: wire.OpCheck, Path: "~/#"})(home) {
+			requests = append(requests, wire.Multi(check))
+		}
+		return requests
+	}
 
 	return kindTable{
 		"zookeeper/CREATE":           creates(wire.OpCreate, wire.Sequential),
@@ -131,22 +141,26 @@ func znodeWriteKinds() kindTable {
 		"zookeeper/CREATE_TTL":       creates(wire.OpCreateTTL, wire.SequentialWithTTL),
 		"zookeeper/CREATE_CONTAINER": {ordinary: znodeLoad{first: copies(0, container), pipeline: copies(50, container)}},
 		"zookeeper/SET_DATA":         writes(wire.SetData("~", "value")),
+		"zookeeper/SET_DATA,shrink":  {records: onRecords(copies(records, wire.SetData("~/#", "v")))},
+		"zookeeper/CHECK,each":       {records: onRecords(checkEach)},
 		"zookeeper/SET_ACL":          {ordinary: pipelined(setACL(wire.Open)), large: znodeLoad{pipeline: copies(10, setACL(largeACL()))}},
 		"zookeeper/CHECK":            {ordinary: znodeLoad{pipeline: checks("~")}, large: znodeLoad{pipeline: checks("/large"), data: "/large"}},
 		"zookeeper/DELETE": {
 			ordinary: znodeLoad{first: copies(30, wire.Create("~/#", "", wire.Persistent)), pipeline: copies(30, wire.Delete("~/#"))},
+			records:  onRecords(copies(records, wire.Delete("~/#"))),
 		},
 		"zookeeper/MULTI": {
 			ordinary: znodeLoad{pipeline: multis(20, wire.OpMulti, copies(2, wire.SetData("~", "value")))},
 			many:     znodeLoad{pipeline: multis(1, wire.OpMulti, copies(2000, wire.Create("~/n", "", wire.Sequential)))},
 			large: znodeLoad{
-				first: createBlobs(wire.Persistent), pipeline: multis(1, wire.OpMulti, copies(blobs, wire.Delete("~/#"))), size: onceSpoiling,
+				first: createBlobs(wire.Persistent), pipeline: multis(1, wire.OpMulti, copies(blobs, wire.Delete("~/#"))), size: deletingOverMemory(),
 			},
 		},
 		"zookeeper/CLOSE": {
 			ordinary: znodeLoad{pipeline: closeSession, size: times(1000)},
-			large:    znodeLoad{first: createBlobs(wire.Ephemeral), pipeline: closeSession, size: onceSpoiling},
+			large:    znodeLoad{first: createBlobs(wire.Ephemeral), pipeline: closeSession, size: endingOverMemory()},
 			many:     znodeLoad{first: manyChildren(50, wire.EphemeralSequential), pipeline: closeSession, size: once},
+			ending:   znodeLoad{first: manyChildren(10, wire.EphemeralSequential), pipeline: closeSession, size: allSpoiling(100)},
 		},
 	}
 }

@@ -23,11 +23,11 @@ var (
 	only         = flag.String("only", "", "run only the cells whose names match this regular expression, or one combination: A + B + C")
 	sample       = flag.String("sample", "", "ci: a fixed part; etcd or zookeeper: 20 or 10 cells of that protocol, by the seed")
 	combinations = flag.Int("combinations", 0, "number of further cells, in each of which three cells run at once")
-	timeLimit    = flag.Duration("time", 0, "start no cell after this time (default: no limit)")
+	timeLimit    = flag.Duration("time", 0, "start no cell or bulk load after this time (default: no limit for cells, 10m for bulk-loads)")
 	cellTime     = flag.Duration("cell-time", time.Second, "time after which a careless client gives up, once it has an answer")
 	divisor      = flag.Int("divide", 1, "divide the numbers of requests and keys by this, to try a generator")
 	untimed      = flag.Bool("untimed", false, "judge no times, and use long timeouts: for busy machines and unoptimized servers")
-	scenario     = flag.String("scenario", "", "run gibibyte, single-deletes or large-list instead of cells")
+	scenario     = flag.String("scenario", "", "run one of these instead of cells: "+scenarioNames)
 	listOnly     = flag.Bool("list", false, "print the cells, and the kinds that are left out")
 )
 
@@ -148,7 +148,16 @@ func isOarlock() bool { return *server != "etcd" && *server != "zookeeper" }
 // scaled applies --divide to a number.
 func scaled(count int) int { return max(1, count / *divisor) }
 
-// answerTimeout is the session timeout of the bystanders, and the time within which a check must succeed.
+// sessionTimeout is that of the bystanders. ZooKeeper's protocol raises it to 4 s.
+func sessionTimeout() time.Duration {
+	isComparison := !isOarlock() || *sample == "etcd" || *sample == "zookeeper"
+	if *untimed || isComparison {
+		return answerTimeout()
+	}
+	return 3 * time.Second
+}
+
+// answerTimeout is the time within which a bystander's operation or a check must succeed.
 func answerTimeout() time.Duration {
 	if *untimed {
 		return 40 * time.Second

@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 )
 
 // loadShape is the way in which a client is careless.
@@ -23,16 +24,24 @@ const (
 	manyAtOnce   loadShape = "many-at-once"
 	slowReader   loadShape = "slow-reader"
 	cancellation loadShape = "cancellation"
+
+	largeRecords   loadShape = "large-records"
+	uncached       loadShape = "uncached"
+	endingTogether loadShape = "ending-together"
 )
+
+// comparedShapes are those from which the samples for etcd and ZooKeeper are drawn.
+var comparedShapes = []loadShape{largeValues, manyKeys, manyAtOnce, slowReader, cancellation}
 
 var runtimes = []string{"compact", "spread"}
 
-// ciCells covers each protocol and each shape, with little data.
+// ciCells covers each protocol, and each shape that can fail without a limit of time, with little data.
 var ciCells = []string{
 	"dns/SRV:many-at-once",
 	"etcd/KV/Range:large-values",
 	"etcd/KV/Range:cancellation",
 	"etcd/KV/Txn:many-keys",
+	"etcd/Lease/LeaseGrant,large:ending-together",
 	"etcd/Watch/Watch:large-values",
 	"json/native/Kv/Range:slow-reader",
 	"native/Kv/Range:slow-reader",
@@ -65,6 +74,14 @@ func (cell matrixCell) runtime() string {
 
 func (cell matrixCell) spoils() bool { return cell[0].load.traits().spoils }
 
+// publishedWait is the time for which the cell's heavy requests may hold up other writes.
+func (cell matrixCell) publishedWait() (wait time.Duration) {
+	for _, part := range cell {
+		wait += part.load.traits().heaviest.publishedWait()
+	}
+	return wait
+}
+
 // cells returns a cell for each shape that applies to the kind.
 func (g loadGenerator) cells(kind string) (cells []matrixCell) {
 	add := func(shape loadShape, suits func(loadTraits) bool, candidates ...carelessLoad) {
@@ -82,6 +99,9 @@ func (g loadGenerator) cells(kind string) (cells []matrixCell) {
 	add(manyKeys, always, g.many)
 	add(slowReader, func(t loadTraits) bool { return t.largeReplies }, g.large, g.many, g.ordinary)
 	add(cancellation, func(t loadTraits) bool { return !t.completes }, g.many, g.large, g.ordinary)
+	add(largeRecords, always, g.records)
+	add(uncached, always, g.records)
+	add(endingTogether, always, g.ending)
 	return cells
 }
 
@@ -136,6 +156,9 @@ func sampleCells(cells []matrixCell, random *rand.Rand) ([]matrixCell, error) {
 		return cells, nil
 	case "etcd", "zookeeper":
 		cells = slices.DeleteFunc(cells, func(cell matrixCell) bool {
+			if !slices.Contains(comparedShapes, cell[0].shape) {
+				return true
+			}
 			// etcd 3.6 has no RangeStream, and the ZooKeeper servers have no users for SASL.
 			kind := cell[0].kind
 			return !strings.HasPrefix(kind, *sample+"/") || kind == "etcd/KV/RangeStream" || kind == "zookeeper/SASL"
@@ -180,7 +203,11 @@ func namedCombination(cells []matrixCell) ([]matrixCell, error) {
 
 func printCells(kinds kindTable, cells []matrixCell) {
 	for _, cell := range cells {
-		fmt.Println(cell.name())
+		if wait := cell.publishedWait(); wait > 0 {
+			fmt.Printf("%s has the published bound: %d ms more\n", cell.name(), wait.Milliseconds())
+		} else {
+			fmt.Println(cell.name())
+		}
 	}
 	for _, kind := range slices.Sorted(maps.Keys(kinds)) {
 		if reason := kinds[kind].leftOut; reason != "" && *only == "" && *sample == "" {

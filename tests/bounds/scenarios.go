@@ -20,8 +20,11 @@ import (
 )
 
 const (
-	blobBytes = 100_000
-	blobLease = 9
+	scenarioNames = "gibibyte, single-deletes, large-list, million-keys, bulk-loads"
+
+	blobBytes       = 100_000
+	blobsInGibibyte = 1<<30/blobBytes + 1
+	blobLease       = 9
 	// stepTimeout limits a step of a scenario.
 	stepTimeout = 10 * time.Minute
 )
@@ -40,7 +43,11 @@ type blobScenario struct {
 	checksums sync.Map
 	// fullBytes has each member's disk space before the values were removed.
 	fullBytes [3]int64
+	// heaviest is set by a step that has a heavy request.
+	heaviest heavyRequest
 }
+
+func scenarioRuntime() string { return cmp.Or(*fixedRuntime, runtimes[*seed%2]) }
 
 func runScenario(folder string) (err error) {
 	s := &blobScenario{}
@@ -48,7 +55,7 @@ func runScenario(folder string) (err error) {
 	switch *scenario {
 	case "gibibyte":
 		*memoryMiB = 512
-		s.count = scaled(1<<30/blobBytes + 1)
+		s.count = scaled(blobsInGibibyte)
 		steps = []scenarioStep{
 			{"store", s.store}, {"read in pages", s.readPages}, {"back up", s.backUp}, {"replace a member", s.replaceMember},
 			{"delete", s.deleteAll}, {"compact", s.compact},
@@ -56,17 +63,21 @@ func runScenario(folder string) (err error) {
 		}
 	case "single-deletes":
 		*memoryMiB = 512
-		s.count = scaled(1<<30/blobBytes + 1)
+		s.count = scaled(blobsInGibibyte)
 		steps = []scenarioStep{{"store", s.store}, {"delete", s.deleteEach}, {"list", s.readPages}}
 	case "large-list":
 		*memoryMiB = 4096
 		s.count = scaled(500 << 20 / blobBytes)
 		steps = []scenarioStep{{"store", s.store}, {"list", func(ctx context.Context) error { return s.read(ctx, s.target(), 0) }}}
+	case "million-keys":
+		return runMillionKeys(folder)
+	case "bulk-loads":
+		return runBulkLoads(folder)
 	default:
-		return errors.New("--scenario must be gibibyte, single-deletes or large-list")
+		return errors.New("--scenario must be one of " + scenarioNames)
 	}
 
-	if s.testBed, err = newTestBed(folder, cmp.Or(*fixedRuntime, runtimes[*seed%2])); err != nil {
+	if s.testBed, err = newTestBed(folder, scenarioRuntime()); err != nil {
 		return err
 	}
 	defer s.close()
@@ -75,7 +86,9 @@ func runScenario(folder string) (err error) {
 		report := s.judge(*scenario+": "+step.name, func(_ *testBed, report *cellReport) error {
 			ctx, cancel := context.WithTimeout(s.as(s.ctx, rootUser), stepTimeout)
 			defer cancel()
+			s.heaviest = heavyRequest{}
 			err := step.run(ctx)
+			report.publishedWait = s.heaviest.publishedWait()
 			report.outcomes = []string{fmt.Sprintf("%d MiB on disk", s.target().diskBytes()>>20)}
 			// Later steps do not need the space.
 			if step.name == "compact" {
@@ -84,10 +97,7 @@ func runScenario(folder string) (err error) {
 			}
 			return err
 		})
-		fmt.Println(report)
-		if len(report.faults) > 0 {
-			err = errors.New("the scenario failed")
-		}
+		err = errors.Join(err, report.print())
 		if report.harmed {
 			break
 		}
@@ -200,6 +210,7 @@ func (s *blobScenario) replaceMember(ctx context.Context) error {
 }
 
 func (s *blobScenario) deleteAll(context.Context) error {
+	s.heaviest.deletedKeys = blobsInGibibyte
 	return s.remove("native/Kv/Delete", `first_keys{limit:100000 range{`+below("/blobs")+`}}`)
 }
 
@@ -213,6 +224,7 @@ func (s *blobScenario) deleteEach(context.Context) error {
 }
 
 func (s *blobScenario) endLease(context.Context) error {
+	s.heaviest.sessionKeys = blobsInGibibyte
 	return s.remove("etcd/Lease/LeaseRevoke", fmt.Sprint("ID:", blobLease))
 }
 
@@ -222,22 +234,24 @@ func (s *blobScenario) remove(kind, text string) error {
 		s.fullBytes[position] = member.diskBytes()
 	}
 	_, outcome := s.insist(carelessUser, kind, text)
-	return s.eventually(setupTimeout, func(context.Context) error {
-		reply, err := s.insist(carelessUser, "etcd/KV/Range", below("/blobs")+"count_only:true")
-		if left := reply.field("count"); left != "" {
-			return errors.Join(outcome, fmt.Errorf("%s values are left", left))
-		}
+	if err := s.eventually(setupTimeout, func(context.Context) error { return s.checkEmpty("/blobs") }); err != nil {
+		return errors.Join(outcome, err)
+	}
+	return nil
+}
+
+// compactAll removes all history.
+func (b *testBed) compactAll() error {
+	put, err := b.insist(carelessUser, "etcd/KV/Put", `key:"/last"`)
+	if err != nil {
 		return err
-	})
+	}
+	return errorOf(b.insist(rootUser, "native/Maintenance/Compact", "revision:"+put.field("revision")))
 }
 
 // compact requires that nine tenths of each data directory are free again within two minutes.
 func (s *blobScenario) compact(context.Context) error {
-	put, err := s.insist(carelessUser, "etcd/KV/Put", `key:"/last"`)
-	if err != nil {
-		return err
-	}
-	if _, err := s.insist(rootUser, "native/Maintenance/Compact", "revision:"+put.field("revision")); err != nil {
+	if err := s.compactAll(); err != nil {
 		return err
 	}
 

@@ -107,21 +107,30 @@ func (b *testBed) startMember(member *limitedMember, state string) error {
 // chooseTarget waits for a leader. The seed decides whether careless clients connect to it, or to a follower.
 func (b *testBed) chooseTarget() error {
 	position := (int(*seed/2%2) + max(0, slices.Index(runtimes, b.runtime))) % 2
-	return b.eventually(setupTimeout, func(ctx context.Context) error {
-		leader := slices.IndexFunc(b.members, func(member *limitedMember) bool {
+	leader, err := b.findLeader()
+	if err == nil {
+		b.members[position], b.members[leader] = b.members[leader], b.members[position]
+	}
+	return err
+}
+
+// findLeader waits for a leader, and returns its position among the members.
+func (b *testBed) findLeader() (leader int, err error) {
+	err = b.eventually(setupTimeout, func(ctx context.Context) error {
+		leader = slices.IndexFunc(b.members, func(member *limitedMember) bool {
 			if *server == "zookeeper" {
 				answer, _ := wire.FourLetterWord(member.address(zooKeeperPort), "srvr")
 				return strings.Contains(answer, "Mode: leader")
 			}
-			status, err := call(ctx, b.control[member], "etcd/Maintenance/Status", "")
+			status, err := call(b.as(ctx, rootUser), b.control[member], "etcd/Maintenance/Status", "")
 			return err == nil && status.field("leader") == status.field("member_id")
 		})
 		if leader < 0 {
 			return errors.New("no leader")
 		}
-		b.members[position], b.members[leader] = b.members[leader], b.members[position]
 		return nil
 	})
+	return leader, err
 }
 
 func (b *testBed) addUsers() error {
