@@ -17,6 +17,7 @@
 //! | role, members, users, status | doors | [`Handle`] |
 
 use super::background::{BackgroundJob, BackgroundQueue};
+use super::busy_time::BusyTime;
 use super::clock::Clock;
 use super::ledger_room::LedgerRoom;
 use super::peer_events::MemberInbox;
@@ -36,6 +37,7 @@ use crossbeam::channel::Sender;
 use foldhash::fast::RandomState;
 use oarlock_base::fatal;
 use oarlock_base::observe::Metrics;
+use oarlock_proto::unstable::peer::envelope::Body;
 use oarlock_types::MemberId;
 use slog::{Logger, crit, error, info, warn};
 use std::collections::HashMap;
@@ -102,6 +104,7 @@ pub(super) struct CoreLoop {
     targets: OutputTargets,
     logger: Logger,
     clock: Clock,
+    busy_time: BusyTime,
     tick_us: u64,
     next_tick_us: u64,
     round_began_us: u64,
@@ -133,6 +136,7 @@ impl CoreLoop {
             targets,
             logger,
             clock: Clock::new(),
+            busy_time: BusyTime::default(),
             tick_us: tick.as_micros() as u64,
             next_tick_us: 0,
             round_began_us: 0,
@@ -204,6 +208,7 @@ impl CoreLoop {
         if ticked || self.core.freshness() != freshness_before {
             self.handle.publish_freshness(self.core.freshness());
         }
+        self.busy_time.end_round(self.leader == self.handle.local_member().node);
         self.dispatch_outputs();
         self.room_retry_us =
             if self.targets.room.end_round() { now.mono_us + ROOM_RETRY_US } else { u64::MAX };
@@ -287,7 +292,12 @@ impl CoreLoop {
 
     fn dispatch(&mut self, output: CoreOutput) {
         match output {
-            CoreOutput::Send { to, envelope } => self.targets.transport.send(to, envelope),
+            CoreOutput::Send { to, mut envelope } => {
+                if let Some(Body::Pong(pong)) = &mut envelope.body {
+                    pong.busy_us = self.busy_time.of_last_rounds_us();
+                }
+                self.targets.transport.send(to, envelope);
+            }
             CoreOutput::Reply { origin, result } => {
                 self.targets.metrics.replies.inc();
                 if let Err(refusal) = &result {

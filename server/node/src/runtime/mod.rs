@@ -11,6 +11,7 @@
 
 mod apply_thread;
 mod background;
+mod busy_time;
 mod clock;
 mod conflicts;
 mod core_loop;

@@ -2,9 +2,13 @@
 //!
 //! A follower suspects its leader if the leader answers late, and a majority answers four times as fast. The second
 //! condition keeps the leader when all members are busy, or when this follower itself is the slow one.
+//!
+//! A leader's own work does not make it late, because its successor would get the same work. So the processor time that
+//! it reports is subtracted from its response times, and a missing answer may take as much longer as a recent one did.
 
 use super::patience::Patience;
 use super::response_times::{ResponseTimes, SAMPLES};
+use oarlock_proto::unstable::peer::Pong;
 use oarlock_types::MemberId;
 use std::collections::BTreeMap;
 
@@ -20,7 +24,7 @@ pub(super) enum Lateness {
     Overdue {
         /// Time since which the answer is overdue.
         since_us: u64,
-        /// Age of the ping.
+        /// Age of the ping, without the time that the leader's work may take.
         waited_us: u64,
     },
     /// The leader answered most pings late.
@@ -53,15 +57,16 @@ impl FailureDetector {
         self.times.entry(to).or_default().sent(now_us);
     }
 
-    pub(super) fn answered(&mut self, from: MemberId, sent_us: u64, now_us: u64) {
+    pub(super) fn answered(&mut self, from: MemberId, pong: Pong, now_us: u64) {
         if let Some(times) = self.times.get_mut(&from) {
-            times.answered(sent_us, now_us);
+            times.answered(pong.sent_us, pong.busy_us, now_us);
         }
     }
 
     /// Time at which the leader's next answer is overdue; `None` if it has answered all pings.
     pub(super) fn overdue_at_us(&self, leader: MemberId, patience: &Patience, now_us: u64) -> Option<u64> {
-        Some(self.times.get(&leader)?.oldest_unanswered_us()? + patience.overdue_us(now_us))
+        let times = self.times.get(&leader)?;
+        Some(times.oldest_unanswered_us()? + times.longest_busy_us() + patience.overdue_us(now_us))
     }
 
     /// Returns the ways in which the leader is late.
@@ -101,7 +106,7 @@ mod tests {
 
     fn ping(detector: &mut FailureDetector, to: MemberId, sent_us: u64, took_us: u64) {
         detector.sent(to, sent_us);
-        detector.answered(to, sent_us, sent_us + took_us);
+        detector.answered(to, Pong { sent_us, ..Pong::default() }, sent_us + took_us);
     }
 
     #[test]
@@ -115,6 +120,32 @@ mod tests {
         assert!(!detector.is_faster(OTHER, overdue, 0));
         ping(&mut detector, OTHER, 50_000, 100);
         assert!(detector.is_faster(OTHER, overdue, 0));
+    }
+
+    /// Returns the lateness of a leader that has given a second of equal answers, after it was silent for a time.
+    fn lateness_after(took_us: u64, busy_us: u64, silent_us: u64) -> Vec<Lateness> {
+        let mut detector = FailureDetector::default();
+        for sent_us in (0..30).map(|number| number * 33_000) {
+            detector.sent(LEADER, sent_us);
+            detector.answered(LEADER, Pong { sent_us, busy_us, is_chosen: false }, sent_us + took_us);
+        }
+        detector.sent(LEADER, 1_000_000);
+        detector.lateness(LEADER, &Patience::new(1_000_000), 1_000_000 + silent_us)
+    }
+
+    #[test]
+    fn only_the_part_of_an_answer_that_is_not_the_leaders_work_makes_it_late() {
+        assert_eq!(lateness_after(13_000, 12_000, 0), [], "a bulk load");
+        assert_eq!(lateness_after(13_000, 0, 0), [Lateness::Slow { median_us: 13_000 }], "a slow link");
+        assert_eq!(lateness_after(32_000, 12_000, 0), [Lateness::Slow { median_us: 20_000 }], "both");
+    }
+
+    #[test]
+    fn a_missing_answer_may_take_as_much_longer_as_the_leaders_work_has_delayed_another() {
+        let overdue = |since_us| [Lateness::Overdue { since_us, waited_us: 50_000 }];
+        assert_eq!(lateness_after(31_000, 30_000, 79_999), []);
+        assert_eq!(lateness_after(31_000, 30_000, 80_000), overdue(1_080_000));
+        assert_eq!(lateness_after(100, 30_000, 50_100), overdue(1_050_100), "the work came before the ping");
     }
 
     #[test]

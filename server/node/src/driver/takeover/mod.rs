@@ -173,7 +173,8 @@ impl RaftDriver {
     /// measure the leader, too.
     pub(super) fn receive_ping(&mut self, now: Now, from: MemberId, ping: Ping) {
         let is_chosen = self.leads() && self.takeover.chosen_term == self.leader_term.term;
-        self.outgoing.push((from, Body::Pong(Pong { sent_us: ping.sent_us, is_chosen })));
+        // The runtime sets `busy_us` when the round has ended.
+        self.outgoing.push((from, Body::Pong(Pong { sent_us: ping.sent_us, is_chosen, busy_us: 0 })));
         self.takeover.received.insert(from, (now.mono_us, ping));
         if ping.suspected_term == self.leader_term.term && self.leader_term.leader.get() != 0 {
             self.takeover.suspected = Some((self.leader_term, now.mono_us));
@@ -185,7 +186,7 @@ impl RaftDriver {
     }
 
     pub(super) fn receive_pong(&mut self, now: Now, from: MemberId, pong: Pong) {
-        self.takeover.detector.answered(from, pong.sent_us, now.mono_us);
+        self.takeover.detector.answered(from, pong, now.mono_us);
         if from == self.leader_term.leader {
             self.takeover.detector.is_leader_chosen = pong.is_chosen;
         }

@@ -11,7 +11,10 @@ const UNANSWERED_MAX: usize = 64;
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     sent_us: u64,
+    /// Response time without `busy_us`.
     took_us: u64,
+    /// Part of the response time that the member has spent on its own work.
+    busy_us: u64,
 }
 
 /// Answered and unanswered pings to one member, oldest first.
@@ -32,13 +35,21 @@ impl ResponseTimes {
 
     /// Records the answer to the ping of `sent_us`. Messages arrive in order, so earlier pings count as lost. Ignores
     /// answers to unknown pings, such as those of an earlier process.
-    pub(super) fn answered(&mut self, sent_us: u64, now_us: u64) {
+    pub(super) fn answered(&mut self, sent_us: u64, busy_us: u64, now_us: u64) {
         let Some(position) = self.unanswered.iter().position(|sent| *sent == sent_us) else { return };
         self.unanswered.drain(..=position);
         if self.samples.len() == SAMPLES {
             self.samples.pop_front();
         }
-        self.samples.push_back(Sample { sent_us, took_us: now_us.saturating_sub(sent_us) });
+        // Some of the reported work may have been done before the ping arrived.
+        let total_us = now_us.saturating_sub(sent_us);
+        let busy_us = busy_us.min(total_us);
+        self.samples.push_back(Sample { sent_us, took_us: total_us - busy_us, busy_us });
+    }
+
+    /// Longest time for which the member's own work has delayed one of the kept answers.
+    pub(super) fn longest_busy_us(&self) -> u64 {
+        self.samples.iter().map(|sample| sample.busy_us).max().unwrap_or(0)
     }
 
     /// Time at which the oldest unanswered ping was sent.
@@ -63,9 +74,9 @@ mod tests {
     fn an_answer_ends_the_wait_for_earlier_pings() {
         let mut times = ResponseTimes::default();
         [10, 20, 30].into_iter().for_each(|now_us| times.sent(now_us));
-        times.answered(15, 31);
+        times.answered(15, 0, 31);
         assert_eq!((times.oldest_unanswered_us(), times.median_us(0, 1)), (Some(10), None), "never sent");
-        times.answered(20, 32);
+        times.answered(20, 0, 32);
         assert_eq!((times.oldest_unanswered_us(), times.median_us(0, 1)), (Some(30), Some(12)));
         assert_eq!((times.median_us(0, 2), times.median_us(21, 1)), (None, None));
     }
@@ -75,7 +86,7 @@ mod tests {
         let mut times = ResponseTimes::default();
         (1..=1000).for_each(|now_us| times.sent(now_us));
         assert_eq!((times.oldest_unanswered_us(), times.unanswered.len()), (Some(1), UNANSWERED_MAX));
-        times.answered(1000, 1001);
+        times.answered(1000, 0, 1001);
         assert_eq!(times.oldest_unanswered_us(), None);
     }
 }
