@@ -12,7 +12,7 @@ use std::error::Error;
 use std::io::Write;
 
 /// Checks certificates, keys and the data directory, and logs the warnings that a start would. Then prints the
-/// settings in effect.
+/// settings in effect, and the memory limit.
 ///
 /// # Errors
 /// The first reason why the member would not start, with the line of the settings file if there is one.
@@ -24,7 +24,9 @@ pub fn run(config: &Config, logger: &Logger) -> Result<(), String> {
         let message = error.to_string();
         config.lines.locate(&message).unwrap_or(message)
     })?;
-    let lines = config.in_effect.iter().map(String::as_str);
+    let limit = &config.memory_limit;
+    let memory = format!("# The memory limit is {} MiB, from {}", limit.bytes >> 20, limit.source);
+    let lines = config.in_effect.iter().chain([&memory]).map(String::as_str);
     for line in lines.chain(["# The settings are valid. All others have their defaults: see oarlockd --help"])
     {
         // The exit code is the result, also if nobody reads the output.

@@ -137,6 +137,8 @@ pub struct MemberFacts {
     pub halt: Option<HaltFacts>,
     /// The member's memory limit; zero if its release has none.
     pub memory_limit_bytes: u64,
+    /// The system's limit on the member's memory, if it has changed since the member's start.
+    pub changed_memory_limit_bytes: Option<u64>,
     /// A session whose end needs more memory than the member has for an entry.
     pub oversized_session: Option<u64>,
     /// Name and bytes of the client that uses most, while clients find no memory.

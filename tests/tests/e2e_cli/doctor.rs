@@ -160,3 +160,18 @@ async fn a_rolling_upgrade_is_only_advice_and_old_members_are_not_silent() {
         assert!(!member.log().contains("unknown to this member"), "{}", member.last_words());
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn a_memory_limit_that_falls_below_the_plan_is_a_finding() {
+    let cluster = Cluster::start(1, &["--memory-limit-bytes=8GiB"]).await;
+    let member = &cluster.members[0];
+    member.wait_for_log("memory_limit_from").await;
+
+    let pid = member.pid().expect("it runs").to_string();
+    let resized = std::process::Command::new("prlimit").args(["--pid", &pid, "--data=2147483648"]).status();
+    assert!(resized.expect("util-linux has prlimit").success());
+    let is_named = |result: &Value| findings(result).contains(&format!("memory-low {}", member.name()));
+    let (_, result) = wait_for_doctor(&Oarlock::new(&cluster.endpoints()), &[], is_named).await;
+    assert!(result.to_string().contains("but its limit is now 2"), "{result}");
+}

@@ -39,6 +39,19 @@ fn a_check_names_file_line_and_cause_and_creates_nothing() {
     }
 }
 
+#[test]
+fn a_check_names_the_memory_limit_and_its_source() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let settings = folder.path().join("oarlockd.toml");
+    let given = check(&settings, "memory-limit-bytes = '300MiB'");
+    assert!(given.out.contains("# The memory limit is 300 MiB, from --memory-limit-bytes\n"), "{given:?}");
+
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "ulimit -d 409600 && exec \"$0\" --check"]).arg(binary("oarlockd"));
+    let found: CommandOutput = limited.current_dir(folder.path()).output().expect("it runs").into();
+    assert!(found.out.contains("# The memory limit is 400 MiB, from RLIMIT_DATA\n"), "{found:?}");
+}
+
 #[tokio::test]
 async fn a_member_does_not_start_in_the_directory_of_etcd() {
     let mut cluster = Cluster::prepare(1, &[]);

@@ -1,15 +1,11 @@
-//! The member's memory limit, and its division into parts.
+//! Division of the member's memory limit into parts.
 
+use super::memory_limit::{LIMIT_MAX, MemoryLimit};
 use super::{ConfigError, Settings};
-use nix::sys::resource::{Resource, getrlimit};
-use std::fs::read_to_string;
-use std::path::Path;
 
 const MIB: usize = 1 << 20;
 /// Smallest limit that is divided. A member with less memory still starts, and plans as if it had this much.
 const LIMIT_MIN: usize = 192 * MIB;
-/// Largest limit, which also stands for a system that reports none.
-const LIMIT_MAX: u64 = 1 << 40;
 /// Memory of the program itself.
 const PROGRAM_BYTES: usize = 24 * MIB;
 /// Number of overlays in memory while the disk is slow.
@@ -37,8 +33,12 @@ pub struct MemoryPlan {
 }
 
 impl MemoryPlan {
-    pub(super) fn from_settings(settings: &Settings, remarks: &mut Vec<String>) -> Result<Self, ConfigError> {
-        let limit = settings.memory_limit_bytes.unwrap_or_else(system_limit).min(LIMIT_MAX) as usize;
+    pub(super) fn from_settings(
+        settings: &Settings,
+        limit: &MemoryLimit,
+        remarks: &mut Vec<String>,
+    ) -> Result<Self, ConfigError> {
+        let limit = limit.bytes as usize;
         if settings.memory_limit_bytes.is_some() && limit < MIB {
             return Err(ConfigError::bad(
                 "memory-limit-bytes",
@@ -103,34 +103,6 @@ impl MemoryPlan {
     }
 }
 
-/// Returns the smallest of the physical memory, `RLIMIT_DATA`, and the limits of this process's control groups.
-fn system_limit() -> u64 {
-    let physical = nix::sys::sysinfo::sysinfo().ok().map(|system| system.ram_total());
-    let data = getrlimit(Resource::RLIMIT_DATA).ok().map(|(soft, _)| soft);
-    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limits = [physical, data, cgroup_limit(Path::new("/sys/fs/cgroup"), &groups)];
-    limits.into_iter().flatten().min().unwrap_or(LIMIT_MAX)
-}
-
-/// Returns the smallest limit of these control groups and their ancestors. A container may see its group as the root.
-fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
-    let mut files = Vec::new();
-    for line in groups.lines() {
-        let Some((controllers, group)) = line.split_once(':').and_then(|(_, rest)| rest.split_once(':'))
-        else {
-            continue;
-        };
-        for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            if controllers.is_empty() {
-                files.extend(["memory.max", "memory.high"].map(|name| root.join(group).join(name)));
-            } else if controllers.split(',').any(|name| name == "memory") {
-                files.push(root.join("memory").join(group).join("memory.limit_in_bytes"));
-            }
-        }
-    }
-    files.iter().filter_map(|file| read_to_string(file).ok()?.trim().parse().ok()).min()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -150,31 +122,9 @@ mod tests {
             ..Settings::default()
         };
         let mut remarks = Vec::new();
-        let plan = MemoryPlan::from_settings(&settings, &mut remarks).expect("it starts");
+        let limit = MemoryLimit::find(settings.memory_limit_bytes);
+        let plan = MemoryPlan::from_settings(&settings, &limit, &mut remarks).expect("it starts");
         assert_eq!(plan.ledger_bytes, MemoryPlan::of(LIMIT_MIN).ledger_bytes / 2);
         assert_eq!(remarks.len(), 2, "{remarks:?}");
-    }
-
-    #[test]
-    fn the_smallest_limit_of_all_enclosing_groups_counts() {
-        let root = tempfile::tempdir().expect("a folder");
-        for (file, limit) in [
-            ("pods/one/memory.max", "max\n"),
-            ("pods/memory.max", "900\n"),
-            ("service/memory.high", "700\n"),
-            ("memory/memory.limit_in_bytes", "500\n"),
-        ] {
-            let file = root.path().join(file);
-            std::fs::create_dir_all(file.parent().expect("below the root")).expect("created");
-            std::fs::write(file, limit).expect("written");
-        }
-        for (groups, limit) in [
-            ("0::/pods/one\n", Some(900)),
-            ("0::/service\n", Some(700)),
-            ("5:cpu:/\n4:memory:/only/on/the:host\n0::/\n", Some(500)),
-            ("0::/\nnonsense", None),
-        ] {
-            assert_eq!(cgroup_limit(root.path(), groups), limit, "{groups}");
-        }
     }
 }

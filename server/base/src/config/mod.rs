@@ -20,6 +20,7 @@ mod in_effect;
 mod join_token;
 mod joiner;
 mod memory;
+mod memory_limit;
 mod recovery;
 mod setting_lines;
 mod setting_sources;
@@ -43,6 +44,7 @@ pub use self::emulation::{Emulation, EtcdVersion};
 pub use self::join_token::{JoinSecret, JoinToken, sha256};
 pub use self::joiner::{Joiner, SecretSource};
 pub use self::memory::MemoryPlan;
+pub use self::memory_limit::MemoryLimit;
 pub use self::recovery::RecoverySettings;
 pub use self::setting_lines::SettingLines;
 pub use self::settings::Settings;
@@ -166,7 +168,9 @@ pub struct Config {
     pub timing: Timing,
     /// Limits on memory, disk space, requests and connections.
     pub bounds: ResourceLimits,
-    /// Memory limit, and its parts.
+    /// Memory limit as it was found at the start.
+    pub memory_limit: MemoryLimit,
+    /// Parts of the memory limit.
     pub memory: MemoryPlan,
     /// Automatic compaction of the history.
     pub compaction: AutoCompaction,
@@ -295,7 +299,8 @@ impl Config {
             Ok(start) => start,
         };
 
-        let mut memory = MemoryPlan::from_settings(&settings, &mut remarks)?;
+        let memory_limit = MemoryLimit::find(settings.memory_limit_bytes);
+        let mut memory = MemoryPlan::from_settings(&settings, &memory_limit, &mut remarks)?;
         let bounds = ResourceLimits::from_settings(&settings, &memory, &mut remarks)?;
         let zookeeper = ZooKeeperSettings::from_settings(&settings, &addresses, &mut remarks)?;
         memory.fit_request(bounds.request_bytes.max(zookeeper.max_request_bytes));
@@ -310,6 +315,7 @@ impl Config {
             admitted_hosts: setting_sources::split_list(&settings.admit_peer),
             timing: Timing::from_settings(&settings)?,
             bounds,
+            memory_limit,
             memory,
             compaction: AutoCompaction::from_settings(&settings)?,
             may_compact_early: settings.early_compaction.unwrap_or(true),

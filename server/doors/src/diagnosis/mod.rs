@@ -25,9 +25,10 @@ mod visibility;
 pub use crashes::{CrashHistory, note_graceful_shutdown};
 
 use crate::auth::{AdminAction, Authenticator};
-use oarlock_base::config::Config;
+use oarlock_base::config::{Config, MemoryLimit};
 use oarlock_base::net::connection_limit::ConnectionLimit;
 use oarlock_base::net::shutdown::ConnectionShutdown;
+use oarlock_base::tasks::Tasks;
 use oarlock_findings::{ArchiveFacts, ClusterFacts, Diagnosis, FindingTimer, RecordFacts};
 use oarlock_node::handle::Handle;
 use oarlock_node::peer::facts::FactsSource;
@@ -43,6 +44,8 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 /// Interval between two surveys, and between two reads of the records.
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
+/// Time between two readings of the system's limit on memory.
+const MEMORY_LIMIT_EVERY: Duration = Duration::from_secs(5);
 /// Time after its end for which a survey answers all callers.
 const SHARED_FOR: Duration = Duration::from_millis(250);
 /// Longest pause after a read of many records.
@@ -92,6 +95,8 @@ impl ClusterDoctor {
         });
         node.tasks().spawn(doctor.clone().read_records_regularly());
         node.tasks().spawn(doctor.clone().survey_regularly());
+        node.tasks()
+            .spawn(doctor.clone().watch_memory_limit(config.memory_limit.clone(), node.tasks().clone()));
         doctor
     }
 
@@ -151,6 +156,16 @@ impl ClusterDoctor {
             ticks.tick().await;
             self.own.sample();
             self.refresh().await;
+        }
+    }
+
+    /// Notices that a container or service was resized. The kernel may take milliseconds to produce the files.
+    async fn watch_memory_limit(self: Arc<Self>, limit: MemoryLimit, tasks: Tasks) {
+        loop {
+            tokio::time::sleep(MEMORY_LIMIT_EVERY).await;
+            let limit = limit.clone();
+            let changed_bytes = tasks.blocking(move || limit.changed_bytes()).await;
+            *lock(&self.own.changed_memory_limit_bytes) = changed_bytes;
         }
     }
 

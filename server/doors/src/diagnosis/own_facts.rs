@@ -55,6 +55,8 @@ pub(super) struct OwnFacts {
     shutdown: ConnectionShutdown,
     crashes: CrashHistory,
     pub(super) faults: Mutex<RecentFaults>,
+    /// The system's limit on memory, if it has changed since the start.
+    pub(super) changed_memory_limit_bytes: Mutex<Option<u64>>,
     /// Status that the core has published last, and the time at which it was first seen.
     published: Mutex<(Arc<MemberStatus>, Instant)>,
     /// The latest samples, the oldest first.
@@ -118,6 +120,7 @@ impl OwnFacts {
             shutdown,
             crashes,
             faults: Mutex::default(),
+            changed_memory_limit_bytes: Mutex::default(),
             published: Mutex::new((node.handle().status_now(), Instant::now())),
             samples: Mutex::default(),
             connections: OnceLock::new(),
@@ -211,6 +214,7 @@ impl OwnFacts {
             } else {
                 None
             },
+            changed_memory_limit_bytes: *lock(&self.changed_memory_limit_bytes),
             oversized_session: status.oversized_session.map(|session| session.get()),
             is_full: status.is_full,
             are_commits_stalled: status.are_commits_stalled,

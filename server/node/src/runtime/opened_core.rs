@@ -74,7 +74,8 @@ fn open_as_it_is(
     let stores = Stores::open(config, identity, &metrics, background.helper(), logger)?;
     let node = MemberId(identity.owner.member_id);
     info!(logger, "starting"; "version" => VERSION, "cluster" => %ClusterId(identity.owner.cluster_id),
-        "id" => %node, "runtime" => format!("{:?}", config.arrangement));
+        "id" => %node, "runtime" => format!("{:?}", config.arrangement),
+        "memory_limit_mib" => config.memory_limit.bytes >> 20, "memory_limit_from" => &config.memory_limit.source);
     let order = read_failover_order(&config.data_dir)?;
     let memory = Arc::new(MemoryFile::open(&config.data_dir, identity.owner.cluster_id)?);
 
