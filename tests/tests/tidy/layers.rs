@@ -16,7 +16,7 @@ const NODE: [&[&str]; 8] = [
 ];
 
 /// Words that a part of the source must not contain.
-const LAYERS: [(&str, &[&str]); 16] = [
+const LAYERS: [(&str, &[&str]); 18] = [
     ("server/types/src/", &["tokio", "slog", "Instant::now", "SystemTime", "HashMap"]),
     ("server/state/src/", &["oarlock_proto", "tokio", "slog", "Instant::now", "SystemTime", "HashMap"]),
     ("server/node/src/consensus/", &["tonic", "rocksdb"]),
@@ -29,9 +29,11 @@ const LAYERS: [(&str, &[&str]); 16] = [
     ("server/node/src/runtime/", &["oarlock_proto::v1", "oarlock_proto::etcd", "tonic"]),
     ("server/doors/src/", &["oarlock_node::consensus", "oarlock_node::storage"]),
     ("server/doors/src/ask/", &["oarlock_proto"]),
-    ("server/doors/src/discovery/", &["crate::etcd", "crate::native"]),
-    ("server/doors/src/etcd/", &["crate::discovery", "crate::native"]),
-    ("server/doors/src/native/", &["crate::discovery", "crate::etcd"]),
+    ("server/doors/src/discovery/", &["crate::etcd", "crate::native", "crate::rest"]),
+    ("server/doors/src/etcd/", &["crate::discovery", "crate::native", "crate::rest"]),
+    ("server/doors/src/native/", &["crate::discovery", "crate::etcd", "crate::rest"]),
+    ("server/doors/src/rest/", &["crate::discovery", "crate::etcd", "crate::native"]),
+    ("server/doors/src/http_api/", &["crate::discovery", "crate::etcd", "crate::native", "crate::rest"]),
     ("server/doors/src/json/", &["crate::etcd", "crate::native", "oarlock_node", "oarlock_types"]),
 ];
 
