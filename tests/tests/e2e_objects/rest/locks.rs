@@ -17,10 +17,11 @@ async fn a_lock_is_that_of_the_command_line() {
     let member = &cluster.members[0];
     let oarlock = Oarlock::new(&cluster.endpoints());
 
-    let granted = ask(member, "POST /v1/locks/jobs/a?ttl=1h&value=host+7").await;
+    let granted = ask(member, "POST /v1/locks/jobs/a?ttl=1h&value=host+7&lock_delay=2s").await;
     let token = granted.ok();
     assert_eq!(granted.header("oarlock-ttl-ms"), "3600000");
     assert_eq!(granted.header("oarlock-fencing-token"), fencing_token(&token).to_string());
+    assert_eq!(describe(member, "jobs/a").await["holders"][0]["lock_delay_ms"], "2000");
     oarlock.fails(TAKEN, &["lock", "--try", "jobs/a", "--", "true"]);
     assert!(oarlock.text(&["lock", "why", "jobs/a"]).contains("host 7"));
     oarlock.text(&["put", "/k", "v", "--guard", &format!("lock:jobs/a={}", fencing_token(&token))]);
@@ -115,6 +116,19 @@ async fn a_request_that_ends_leaves_the_queue() {
         send(member, "POST /v1/api/Locks/Revoke", "", &revoke).await.ok();
         revoked.response().await.refused(410, "lost");
     }
+}
+
+/// `curl --retry` repeats a request after this status, but not after a closed connection.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_stops_answers_its_waiting_requests() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    let member = &mut cluster.members[0];
+    ask(member, "POST /v1/locks/a?ttl=1h").await.ok();
+    let waiting = begin(member, "POST /v1/locks/a?wait=1h", KEY, "").await;
+    wait_for_queue(member, "a", 1).await;
+
+    assert!(member.stop().await);
+    waiting.response().await.refused(503, "unavailable");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
