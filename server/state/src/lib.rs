@@ -37,6 +37,7 @@ pub mod machine;
 pub mod planted_bugs;
 pub mod pool;
 pub mod quota;
+mod read_ahead;
 mod read_cost;
 mod record_head;
 mod session;

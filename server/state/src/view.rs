@@ -64,8 +64,7 @@ pub(crate) fn first_key(view: &dyn View, from: &[u8], to: &[u8]) -> Option<Bytes
     first
 }
 
-/// A span of clients' keys from which one transaction has removed all records. That transaction has an event for each
-/// of them, in order, and no other.
+/// A span of clients' keys from which one transaction has removed all records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClearedSpan {
     /// First full key.
@@ -74,6 +73,8 @@ pub struct ClearedSpan {
     pub to: Bytes,
     /// Revision of the transaction.
     pub revision: oarlock_types::Revision,
+    /// Positions of the removal's events among those of the entry. There is one for each record, in order.
+    pub events: std::ops::Range<usize>,
 }
 
 impl ClearedSpan {

@@ -68,7 +68,7 @@ impl Applier {
 
         // The machine is now at this entry, but the store is not. Nothing may read until the store has the mutations.
         let mutations = std::mem::take(&mut applied.mutations);
-        self.check_scan_ahead(&mutations);
+        self.correct_scan_ahead(&mutations);
         let mutations = super::planted_bugs::mutations(self.options.node, entry.index, mutations);
         self.store.write_with_events(std::mem::take(&mut applied.events), mutations, entry.index.get());
 

@@ -1,8 +1,8 @@
 //! Checks writes against the state before they are proposed, in steps that delay no other request.
 //!
-//! A write that needs too much memory, or removes too many keys, is refused. If it only removes one large range, all members
-//! [scan](RemovalScan) that range ahead, so that applying the write is short. That is only a saving: a member without a
-//! valid scan visits the keys when it applies the entry.
+//! A write that needs too much memory, or removes too many keys, is refused. If it may remove a large range, all
+//! members [scan](RemovalScan) that range ahead, so that applying the write is short. That is only a saving: a member
+//! without a scan visits the keys when it applies the entry.
 
 use super::Applier;
 use crate::io::{CoreOutput, Now};
@@ -77,16 +77,14 @@ impl Applier {
                 }
             }
             Some(WriteCheck::Scanning(range)) => {
-                match self.scan_ahead.as_ref().filter(|ahead| ahead.scan.range() == range) {
+                let range = range.clone();
+                let count = match self.scan_ahead.as_ref().filter(|ahead| *ahead.scan.range() == range) {
                     Some(ahead) if ahead.expires_us.is_none() => return WriteCheckStep::Waits,
-                    Some(_) => write.check = None,
-                    // The range has changed, or has too many keys.
-                    None => {
-                        write.check = RangeDeleteCheck::of(&write.proposal.command)
-                            .map(WriteCheck::Counting)
-                            .map(Box::new)
-                    }
-                }
+                    Some(_) => self.count_of_removed_keys(write).and_then(|count| count.without(&range)),
+                    // The scan was dropped, perhaps because the range has too many keys.
+                    None => self.count_of_removed_keys(write),
+                };
+                write.check = count.map(WriteCheck::Counting).map(Box::new);
             }
             Some(WriteCheck::Counting(count)) => match count.step(&self.store, &mut left) {
                 Some(Err(rejection)) => return WriteCheckStep::Refused(rejection.into()),
@@ -108,28 +106,37 @@ impl Applier {
 
     /// Returns the check for a weighed write that may remove very many keys.
     fn begin_removal_check(&mut self, write: &PendingWrite) -> Option<WriteCheck> {
-        // A repetition must get the outcome of its first execution, whatever the range contains now. Only the replicated
-        // state can tell, and it also rejects a write that removes too many keys.
-        if write.weight.cost < self.options.round_records || write.is_repeatable() {
+        // A write that is denied or repeated has no cost, and so causes no scan.
+        if write.weight.cost < self.options.round_records {
+            return None;
+        }
+
+        let Proposal { caller, command, .. } = &write.proposal;
+        if self.scan_ahead.is_none()
+            && let Some(range) = self.machine.range_to_scan(command)
+            && self.machine.permits(&self.store, caller, RequiredAccess::WriteKeys(range)).is_ok()
+        {
+            self.to_driver.push(ToDriver::AnnounceRemoval(range.clone()));
+            self.expect_removal(range.clone());
+            return Some(WriteCheck::Scanning(range.clone()));
+        }
+        self.count_of_removed_keys(write).map(WriteCheck::Counting)
+    }
+
+    /// Returns the count that refuses a write with too many keys; `None` if only the replicated state may reject it.
+    fn count_of_removed_keys(&self, write: &PendingWrite) -> Option<RangeDeleteCheck> {
+        // A repetition must get the outcome of its first execution, whatever the range contains now.
+        if write.is_repeatable() {
             return None;
         }
 
         // A refusal tells how many keys there are, so the caller must be allowed to see them.
         let Proposal { caller, command, .. } = &write.proposal;
         let count = RangeDeleteCheck::of(command)?;
-        let permits = |need: RequiredAccess<'_>| self.machine.permits(&self.store, caller, need).is_ok();
-        if !count.ranges().iter().all(|range| permits(RequiredAccess::Watch(Keyspace::Kv, range))) {
-            return None;
-        }
-
-        match RemovalScan::range_of(command) {
-            Some(range) if self.scan_ahead.is_none() && permits(RequiredAccess::WriteKeys(range)) => {
-                self.to_driver.push(ToDriver::AnnounceRemoval(range.clone()));
-                self.expect_removal(range.clone());
-                Some(WriteCheck::Scanning(range.clone()))
-            }
-            _ => Some(WriteCheck::Counting(count)),
-        }
+        let may_see = |range: &KeyRange| {
+            self.machine.permits(&self.store, caller, RequiredAccess::Watch(Keyspace::Kv, range)).is_ok()
+        };
+        count.ranges().iter().all(may_see).then_some(count)
     }
 
     /// Starts to scan a range that another member is about to remove.
@@ -147,22 +154,30 @@ impl Applier {
             }
             return false;
         }
-        let Some(counted) =
-            ahead.scan.step(&self.store, self.options.round_records.div_ceil(SCAN_STEP_DIVISOR)).transpose()
-        else {
-            return true;
-        };
-        ahead.expires_us = Some(now.mono_us + SCAN_KEPT_TIMEOUTS * self.options.request_timeout_ms * 1_000);
-        let is_needed = counted.as_ref().is_ok_and(|keys| *keys >= self.options.round_records);
-        if !is_needed {
-            self.drop_scan_ahead();
+
+        let step_cost = self.options.round_records.div_ceil(SCAN_STEP_DIVISOR);
+        match ahead.scan.step(&self.store, step_cost) {
+            Ok(None) => true,
+            Ok(Some(keys)) if keys >= self.options.round_records => {
+                // While a flush is late, the overlays hold the memory that these events will get.
+                if !self.store.is_flush_late() && !ahead.scan.prepare_events(step_cost) {
+                    return true;
+                }
+                let kept_us = SCAN_KEPT_TIMEOUTS * self.options.request_timeout_ms * 1_000;
+                ahead.expires_us = Some(now.mono_us + kept_us);
+                false
+            }
+            // The range has too few keys to need a scan, or too many to be removed.
+            Ok(Some(_)) | Err(_) => {
+                self.drop_scan_ahead();
+                false
+            }
         }
-        false
     }
 
-    /// Drops the scan if an entry with these mutations has changed its range.
-    pub(super) fn check_scan_ahead(&mut self, mutations: &[Mutation]) {
-        if self.scan_ahead.as_ref().is_some_and(|ahead| ahead.scan.is_outdated_by(mutations)) {
+    /// Tells the scan the mutations of an entry.
+    pub(super) fn correct_scan_ahead(&mut self, mutations: &[Mutation]) {
+        if self.scan_ahead.as_mut().is_some_and(|ahead| !ahead.scan.follow(mutations)) {
             self.drop_scan_ahead();
         }
     }

@@ -4,7 +4,10 @@ use super::cluster::{SimulatedCluster, put, put_all, range, value_in, watch_all}
 use crate::request::{
     Consistency, MemberReply, MemberRequest, Origin, SINGLE_CALLS, WatchFrame, WriteRequest,
 };
-use oarlock_types::command::{KeyRange, KvOp, KvOpReply, KvTxn, ReplyBody, TxnReply};
+use oarlock_types::command::{
+    Compare, CompareOp, CompareTarget, Guard, IdempotencyKey, KeyRange, KvOp, KvOpReply, KvTxn, ReplyBody,
+    TokenScope, TxnReply,
+};
 use oarlock_types::{Command, EventKind};
 
 const KEYS: u64 = 300;
@@ -18,10 +21,14 @@ fn cluster() -> SimulatedCluster {
     cluster
 }
 
-fn delete_all(cluster: &mut SimulatedCluster, id: u64) -> Origin {
+/// Returns the write that deletes all keys if the comparisons hold.
+fn deletion(compare: Vec<Compare>) -> WriteRequest {
     let delete = KvOp::Delete { range: KeyRange::prefix(b"k"), want_previous: false, limit: 0 };
-    let txn = KvTxn { then: vec![delete], ..KvTxn::default() };
-    cluster.ask(id, CLIENT, MemberRequest::Write(WriteRequest::of(Command::Txn(txn))))
+    WriteRequest::of(Command::Txn(KvTxn { compare, then: vec![delete], ..KvTxn::default() }))
+}
+
+fn delete_all(cluster: &mut SimulatedCluster, id: u64) -> Origin {
+    cluster.ask(id, CLIENT, MemberRequest::Write(deletion(Vec::new())))
 }
 
 fn deleted(cluster: &SimulatedCluster, id: u64, origin: Origin) -> Option<u64> {
@@ -128,11 +135,11 @@ fn what_is_counted_before_it_is_proposed_keeps_its_place() {
 }
 
 /// Asks member 2 to delete all keys, and lets all members scan them for some rounds.
-fn begin_scans_ahead(cluster: &mut SimulatedCluster) -> Origin {
+fn begin_scans_ahead(cluster: &mut SimulatedCluster, write: WriteRequest) -> Origin {
     for first in (KEYS..10 * KEYS).step_by(100) {
         cluster.write(1, put_all((first..first + 100).map(|key| format!("k{key}"))));
     }
-    let delete = delete_all(cluster, 2);
+    let delete = cluster.ask(2, CLIENT, MemberRequest::Write(write));
     while members_that_scan(cluster) == 0 {
         assert!(cluster.step(), "the write is weighed first");
     }
@@ -150,7 +157,7 @@ fn members_that_scan(cluster: &SimulatedCluster) -> usize {
 #[test]
 fn all_members_scan_a_large_range_while_other_writes_go_on() {
     let mut cluster = cluster();
-    let delete = begin_scans_ahead(&mut cluster);
+    let delete = begin_scans_ahead(&mut cluster, deletion(Vec::new()));
     let other = cluster.ask(1, CLIENT, MemberRequest::Write(WriteRequest::of(put("other", "now"))));
     while cluster.reply(1, other).is_none() {
         cluster.step();
@@ -163,16 +170,45 @@ fn all_members_scan_a_large_range_while_other_writes_go_on() {
 #[test]
 fn a_key_that_is_written_behind_the_scan_is_deleted_too() {
     let mut cluster = cluster();
-    let delete = begin_scans_ahead(&mut cluster);
-    cluster.write(1, put("k", "first of the range"));
+    let delete = begin_scans_ahead(&mut cluster, deletion(Vec::new()));
+    let write =
+        cluster.ask(1, CLIENT, MemberRequest::Write(WriteRequest::of(put("k", "first of the range"))));
+    while cluster.reply(1, write).is_none() {
+        cluster.step();
+    }
+    assert_eq!(members_that_scan(&cluster), 3, "the write corrects the scans");
+    cluster.settle();
     assert_eq!(deleted(&cluster, 2, delete), Some(10 * KEYS + 1));
     assert_eq!([1, 2, 3].map(|id| cluster.get(id, "k")), [None, None, None]);
 }
 
 #[test]
+fn a_delete_with_a_condition_a_guard_and_an_idempotency_key_is_scanned_too() {
+    let mut cluster = cluster();
+    cluster.write(1, put("owner", "me"));
+    let guard = Guard { scope: TokenScope::Key("owner".into()), token: cluster.revision(1) };
+    let compare = Compare {
+        range: KeyRange::Key("owner".into()),
+        target: CompareTarget::Version(1),
+        op: CompareOp::Equal,
+    };
+    let once = IdempotencyKey { key: "once".into(), retain_ms: 60_000, not_after_ms: 0, checksum: 0 };
+    let write = WriteRequest { guards: vec![guard], idempotency: Some(once), ..deletion(vec![compare]) };
+    let delete = begin_scans_ahead(&mut cluster, write.clone());
+    cluster.settle();
+    assert_eq!((deleted(&cluster, 2, delete), members_that_scan(&cluster)), (Some(10 * KEYS), 0));
+
+    cluster.write(1, put_all((0..KEYS).map(|key| format!("k{key:03}"))));
+    let repeated = cluster.ask(3, CLIENT, MemberRequest::Write(write));
+    cluster.settle();
+    assert_eq!((deleted(&cluster, 3, repeated), members_that_scan(&cluster)), (Some(10 * KEYS), 0));
+    assert_eq!(cluster.get(1, "k000").as_deref(), Some(""));
+}
+
+#[test]
 fn a_scan_whose_write_never_comes_is_dropped() {
     let mut cluster = cluster();
-    begin_scans_ahead(&mut cluster);
+    begin_scans_ahead(&mut cluster, deletion(Vec::new()));
     cluster.kill(2);
     cluster.run_ms(1_000);
     assert_eq!(members_that_scan(&cluster), 2);

@@ -1,5 +1,6 @@
 //! The stored state below the changes of an entry, without the span that the entry has cleared.
 
+use crate::read_ahead::ReadAheadView;
 use crate::record_head::RecordHead;
 use crate::view::{ClearedSpan, View, VisitHead};
 use bytes::Bytes;
@@ -41,11 +42,13 @@ impl RecordForm for RecordHead {
 pub(crate) struct StateBelow<'v> {
     pub(crate) view: &'v dyn View,
     pub(crate) cleared: Option<ClearedSpan>,
+    /// The same records as in `view`, while the entry reads many of them in order.
+    pub(crate) read_ahead: Option<Box<ReadAheadView<'v>>>,
 }
 
 impl View for StateBelow<'_> {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
-        if self.is_hidden(key) { None } else { self.view.get(key) }
+        if self.is_hidden(key) { None } else { self.stored().get(key) }
     }
 
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitForm<'_, Bytes>) {
@@ -53,7 +56,7 @@ impl View for StateBelow<'_> {
     }
 
     fn head(&self, key: &[u8]) -> Option<RecordHead> {
-        if self.is_hidden(key) { None } else { self.view.head(key) }
+        if self.is_hidden(key) { None } else { self.stored().head(key) }
     }
 
     fn scan_heads(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitHead<'_>) {
@@ -62,12 +65,20 @@ impl View for StateBelow<'_> {
 }
 
 impl StateBelow<'_> {
+    /// Returns the stored state, including the cleared span.
+    fn stored(&self) -> &dyn View {
+        match &self.read_ahead {
+            Some(read_ahead) => &**read_ahead,
+            None => self.view,
+        }
+    }
+
     fn is_hidden(&self, key: &[u8]) -> bool {
         self.cleared.as_ref().is_some_and(|cleared| cleared.contains(key))
     }
 
     fn scan_form<R: RecordForm>(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitForm<'_, R>) {
-        let Some(cleared) = &self.cleared else { return R::scan(self.view, from, to, reverse, visit) };
+        let Some(cleared) = &self.cleared else { return R::scan(self.stored(), from, to, reverse, visit) };
         let mut parts = [(from, to.min(&cleared.from[..])), (from.max(&cleared.to[..]), to)];
         if reverse {
             parts.reverse();
@@ -75,7 +86,7 @@ impl StateBelow<'_> {
         let mut flow = ControlFlow::Continue(());
         for (from, to) in parts {
             if from < to && flow.is_continue() {
-                R::scan(self.view, from, to, reverse, &mut |key, value| {
+                R::scan(self.stored(), from, to, reverse, &mut |key, value| {
                     flow = visit(key, value);
                     flow
                 });

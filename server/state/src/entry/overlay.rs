@@ -15,6 +15,7 @@ use crate::entry::changed_records::{ChangedRecord, ChangedRecords};
 use crate::entry::counters::Counters;
 use crate::entry::record_value::{RecordSummary, RecordValue};
 use crate::keys::{self, Space, StoredSpan};
+use crate::read_ahead::{READ_AHEAD_NAMES_MIN, ReadAheadView};
 use crate::record_head::RecordHead;
 use crate::view::{ClearedSpan, Mutation, View, VisitHead, history_records};
 use bytes::Bytes;
@@ -86,7 +87,7 @@ impl<'v> EntryOverlay<'v> {
     /// An overlay without changes.
     pub(crate) fn new(view: &'v dyn View, counters: Counters) -> Self {
         Self {
-            below: StateBelow { view, cleared: None },
+            below: StateBelow { view, cleared: None, read_ahead: None },
             records: RefCell::new(OverlayRecords {
                 changed: ChangedRecords::new(counters.sum.0 as u64),
                 first_new: 0,
@@ -321,15 +322,36 @@ impl<'v> EntryOverlay<'v> {
         });
     }
 
-    /// Returns true if the entry has changed a record in `[from, to)`, even if that was undone.
-    pub(crate) fn has_changed(&self, from: &[u8], to: &[u8]) -> bool {
-        let changed = &mut self.records.borrow_mut().changed;
+    /// Runs `work`, which looks up the records of this number of names in ascending order.
+    pub(crate) fn with_read_ahead(&mut self, names: usize, work: impl FnOnce(&mut Self)) {
+        let view = self.below.view;
+        self.below.read_ahead = (names >= READ_AHEAD_NAMES_MIN).then(|| Box::new(ReadAheadView::new(view)));
+        work(self);
+        self.below.read_ahead = None;
+    }
+
+    /// Moves the events into an empty list, if that has more capacity.
+    pub(crate) fn offer_event_list(&mut self, mut list: Vec<Event>) {
+        if list.capacity() > self.events.capacity() {
+            list.append(&mut self.events);
+            self.events = list;
+        }
+    }
+
+    /// Number of events that the entry has made so far.
+    pub(crate) fn event_count(&self) -> usize {
+        self.events.len()
+    }
+
+    /// Returns the full keys in a span whose records the entry has changed, even if that was undone.
+    pub(crate) fn changed_keys(&mut self, (from, to): &StoredSpan) -> Vec<Bytes> {
+        let changed = &mut self.records.get_mut().changed;
         changed.sort();
-        changed.range(from, to).next().is_some()
+        changed.range(from, to.max(from)).map(|(key, _)| key.clone()).collect()
     }
 
     /// Removes all records of a span that the entry has not changed. `sum` is their part of the digest. An entry can do
-    /// this once, and the proposal must not use the span afterwards.
+    /// this once. The proposal must not write in the span afterwards, because undoing that would lose the record.
     pub(crate) fn clear(&mut self, span: ClearedSpan, sum: DigestSum) {
         assert!(self.below.cleared.replace(span).is_none(), "an entry clears one span");
         self.counters.sum.remove_all(sum);
@@ -392,7 +414,9 @@ impl<'v> EntryOverlay<'v> {
     /// Undoes [`attach`](Self::attach).
     pub(crate) fn detach(&mut self, session: SessionId, keyspace: Keyspace, key: &[u8]) {
         if session != SessionId(0) {
-            self.delete(keys::attached(session, keyspace, key));
+            // A key with an owner is always attached, so its attachment need not be read.
+            let old = (keyspace == Keyspace::Kv).then(|| RecordValue::Whole(Bytes::new()));
+            self.set(keys::attached(session, keyspace, key), RecordValue::Absent, old);
         }
     }
 

@@ -6,6 +6,7 @@
 use crate::entry::overlay::EntryOverlay;
 use crate::keys;
 use crate::kv::range::{self, ReadableRevisions};
+use crate::kv::removal_scan::RemovalScan;
 use crate::kv::{self, KeyRecord};
 use crate::kv::{top_records, update, validate};
 use crate::record_head::ValuelessView;
@@ -23,11 +24,21 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 /// Executes a transaction in the open revision. A rejected transaction may leave changes behind, which the caller
-/// undoes.
-pub(crate) fn execute(overlay: &mut EntryOverlay<'_>, txn: &KvTxn) -> Result<TxnReply, Rejection> {
+/// undoes. The first operation that removes the range of `scan` uses it up.
+pub(crate) fn execute(
+    overlay: &mut EntryOverlay<'_>,
+    txn: &KvTxn,
+    scan: &mut Option<Box<RemovalScan>>,
+) -> Result<TxnReply, Rejection> {
     validate::check(txn, overlay.counters.level)?;
     let mut run = TxnExecution::prepare(overlay, ReadableRevisions::of_overlay(overlay), txn)?;
-    run.branch(txn, &mut |op, bytes_left| execute_op(overlay, op, bytes_left))
+    run.branch(txn, &mut |op, bytes_left| {
+        match scan.take_if(|scan| RemovalScan::range_of_operation(op) == Some(scan.range())) {
+            // The validation has made sure that no other operation writes in the range.
+            Some(scan) => Ok(KvOpReply::Delete { deleted: scan.execute(overlay)?, previous: Vec::new() }),
+            None => execute_op(overlay, op, bytes_left),
+        }
+    })
 }
 
 /// A reply in which the records of the reads are missing, and the queries that read these records, in order.

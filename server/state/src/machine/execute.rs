@@ -7,7 +7,6 @@ use crate::auth;
 use crate::auth::access::Access;
 use crate::cluster::{conditions, membership, sites};
 use crate::history::compaction;
-use crate::kv::removal_scan::RemovalScan;
 use crate::kv::txn;
 use crate::machine::subjects::SubjectOp;
 use crate::machine::{EntryExecution, guard};
@@ -151,15 +150,8 @@ fn execute_command(
         Command::Txn(txn) => {
             // A scan made in advance only saves time: members with and without one must get the same result. Quotas
             // need each record that is removed.
-            let is_usable = |scan: &mut RemovalScan| {
-                RemovalScan::range_of(command) == Some(scan.range())
-                    && scan.is_current_in(overlay)
-                    && !execution.quotas.count_keys_of(scan.range())
-            };
-            match execution.removal_scan.take_if(is_usable) {
-                Some(scan) => Ok(ReplyBody::Txn(scan.execute(overlay, txn)?)),
-                None => Ok(ReplyBody::Txn(txn::execute(overlay, txn)?)),
-            }
+            execution.removal_scan.take_if(|scan| execution.quotas.count_keys_of(scan.range()));
+            Ok(ReplyBody::Txn(txn::execute(overlay, txn, &mut execution.removal_scan)?))
         }
         Command::Compact { revision } => {
             compaction::compact(&mut overlay.counters, *revision)?;

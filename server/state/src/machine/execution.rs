@@ -39,7 +39,7 @@ pub(super) struct EntryExecution<'v> {
     /// Wall time before this entry, in milliseconds since 1970.
     pub(super) previous_stamp_ms: u64,
     /// The scan of a range that a proposal of the entry removes, until it is used.
-    pub(super) removal_scan: Option<RemovalScan>,
+    pub(super) removal_scan: Option<Box<RemovalScan>>,
 }
 
 impl<'v> EntryExecution<'v> {

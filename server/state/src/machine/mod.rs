@@ -217,7 +217,7 @@ impl Machine {
             quotas,
             self.sites.clone(),
         );
-        execution.removal_scan = removal_scan;
+        execution.removal_scan = removal_scan.map(Box::new);
         execution.freeze = self.freeze;
         execution.permission_indexes = std::mem::take(&mut self.permission_indexes);
         match &entry.body {
@@ -259,10 +259,11 @@ impl Machine {
             self.sites = sites;
             SiteRecord::clone(&self.sites)
         });
+        let cleared_events = overlay.cleared().map_or(0..0, |span| span.events.clone());
         let mut finished = overlay.finish();
         self.counters = finished.counters;
         self.session_weights.apply(&finished.mutations);
-        self.count_index.apply(&finished.events, self.counters.compacted);
+        self.count_index.apply(&finished.events, cleared_events, self.counters.compacted);
         finished
             .mutations
             .push(Mutation::new(Bytes::from_static(keys::COUNTERS), Some(self.counters.encode())));

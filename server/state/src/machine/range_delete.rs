@@ -13,8 +13,8 @@ use std::ops::ControlFlow;
 
 impl Machine {
     /// Like [`apply`](Self::apply), but faster for an entry that removes a large range. If a span is returned, the caller
-    /// must clear it before it writes the mutations. `scanned` must be of the state in `view`; it may be incomplete, or
-    /// of another range.
+    /// must clear it before it writes the mutations. `scanned` must have followed all entries up to the state in
+    /// `view`; it may be incomplete, or of another range.
     pub fn apply_large(
         &mut self,
         view: &dyn View,
@@ -26,13 +26,19 @@ impl Machine {
             EntryBody::Empty | EntryBody::Membership(_) => &[],
         };
         let ranges: Vec<&KeyRange> =
-            proposals.iter().filter_map(|proposal| RemovalScan::range_of(&proposal.command)).collect();
+            proposals.iter().filter_map(|proposal| self.range_to_scan(&proposal.command)).collect();
         let scan = scanned
             .filter(|scan| ranges.contains(&scan.range()))
             .or_else(|| ranges.first().map(|&range| RemovalScan::new(range.clone())));
         let execution = self.execute_entry(view, entry, scan);
         let cleared = execution.overlay.cleared().cloned();
         (self.finish(execution), cleared)
+    }
+
+    /// Returns the range of a command whose removal a scan would shorten.
+    pub fn range_to_scan<'c>(&self, command: &'c Command) -> Option<&'c KeyRange> {
+        // Quotas need each record that is removed.
+        RemovalScan::range_of(command).filter(|range| !self.quotas.count_keys_of(range))
     }
 }
 
@@ -54,6 +60,12 @@ impl RangeDeleteCheck {
             collect(txn, &mut ranges);
         }
         (!ranges.is_empty()).then_some(Self { ranges, counted: 0 })
+    }
+
+    /// Leaves out a range whose number of keys is known to be allowed; `None` if there is no other.
+    pub fn without(mut self, range: &KeyRange) -> Option<Self> {
+        self.ranges.retain(|other| other != range);
+        (!self.ranges.is_empty()).then_some(self)
     }
 
     /// Returns the ranges that are not counted yet.

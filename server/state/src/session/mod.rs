@@ -287,13 +287,15 @@ pub(crate) fn end(overlay: &mut EntryOverlay<'_>, session: SessionId, cause: Cau
     overlay.note_session_owner(&principal);
     overlay.reserve(2 * keys.len() + 4 * paths.len(), keys.len() + 2 * paths.len());
     let keys = crate::planted_bugs::attached(keys);
-    for key in keys {
-        kv::remove_attached(overlay, session, &key);
-    }
-    for path in crate::planted_bugs::ephemeral_znodes(paths) {
-        tree::remove_ephemeral(overlay, &path);
-    }
-    lock::end_session(overlay, session, &objects, cause);
+    overlay.with_read_ahead(keys.len() + paths.len() + objects.len(), |overlay| {
+        for key in keys {
+            kv::remove_attached(overlay, session, &key);
+        }
+        for path in crate::planted_bugs::ephemeral_znodes(paths) {
+            tree::remove_ephemeral(overlay, &path);
+        }
+        lock::end_session(overlay, session, &objects, cause);
+    });
     pool::end_session(overlay, session, &pools, cause);
     overlay.delete(keys::session(session));
     exactly_once::session_ended(overlay, session, principal);

@@ -109,11 +109,8 @@ fn weights_are_close_to_the_measured_memory() {
             let (memory, reply) = measure(&state, &command);
             let weight = state.weigh(&proposal(command));
 
-            // A scan allocates its first block for 4,096 keys.
-            let slack =
-                if kind == "delete" || kind == "delete of leased keys" { 256 << 10 } else { SLACK_BYTES };
             let is_close =
-                memory <= weight.memory_bytes * 5 / 4 + slack && weight.memory_bytes <= memory * 3 / 2;
+                memory <= weight.memory_bytes * 5 / 4 + SLACK_BYTES && weight.memory_bytes <= memory * 3 / 2;
             println!("{kind}, {value_bytes}: {memory} and {reply} bytes, {weight:?}");
             if !is_close
                 || reply > weight.reply_bytes + 64

@@ -35,8 +35,8 @@ pub(super) struct Overlay {
     events: Vec<Event>,
     /// Index of the first event of the last entry.
     latest: usize,
-    /// A span that was cleared before any record in it was written. The events of its revision stand for its tombstones
-    /// and versions, and need no sorting.
+    /// A span that was cleared before any record in it was written. Its events stand for its tombstones and
+    /// versions, and need no sorting.
     cleared: Option<ClearedSpan>,
     /// Number of history keys in `records`, most of which are tombstones of reclaimed history. They take precedence
     /// over the events.
@@ -121,10 +121,11 @@ impl Overlay {
     }
 
     /// Hides all records of the layers below in a span, and returns their number. The overlay must have the events of
-    /// that removal, and no records yet.
+    /// that entry and no others, and no records yet.
     pub(super) fn clear(&mut self, span: ClearedSpan) -> usize {
         assert!(self.records.is_empty() && self.cleared.is_none(), "only a new overlay can clear a span");
-        let removed = self.events_of(span.revision).len();
+        assert_eq!(self.latest, 0, "the span's events are counted from the first one of its entry");
+        let removed = span.events.len();
         self.hidden += removed;
         self.cleared = Some(span);
         removed
@@ -133,7 +134,7 @@ impl Overlay {
     /// The tombstones of the cleared span in `[from, to)`.
     fn cleared_layer(&self, from: &[u8], to: &[u8], reverse: bool) -> Option<Layer<'_>> {
         let span = self.cleared.as_ref().filter(|span| *from < span.to[..] && span.from[..] < *to)?;
-        let events = self.events_of(span.revision);
+        let events = &self.events[span.events.clone()];
         let index = |bound: &[u8]| events.partition_point(|event| keys::kv(&event.key) < bound);
         let tombstones = events[index(from)..index(to)].iter().map(|event| (keys::kv(&event.key), None));
         Some(Layer::new(tombstones, reverse))
@@ -142,7 +143,7 @@ impl Overlay {
     /// The versions of the cleared span's keys in `[from, to)`.
     fn cleared_versions(&self, from: &[u8], to: &[u8], reverse: bool) -> Option<Layer<'_>> {
         let span = self.cleared.as_ref()?;
-        let events = self.events_of(span.revision);
+        let events = &self.events[span.events.clone()];
         let index =
             |bound: &[u8]| events.partition_point(|event| keys::version(&event.key, event.revision) < bound);
         Some(Layer::new(
@@ -153,15 +154,10 @@ impl Overlay {
 
     /// The versions of the events from an index on, without those of the cleared span.
     fn unsorted_versions(&self, first: usize) -> impl Iterator<Item = (Bytes, Bytes)> {
-        let cleared = self.cleared.as_ref().map(|span| span.revision);
-        self.events[first..]
-            .iter()
-            .filter(move |event| Some(event.revision) != cleared)
-            .filter_map(version_record)
-    }
-
-    fn events_of(&self, revision: Revision) -> &[Event] {
-        &self.events[self.first_of(revision)..self.first_of(revision.next())]
+        let cleared = self.cleared.as_ref().map_or(0..0, |span| span.events.clone());
+        let before = &self.events[first.min(cleared.start)..cleared.start];
+        let after = &self.events[first.max(cleared.end)..];
+        before.iter().chain(after).filter_map(version_record)
     }
 
     /// Events of the last entry.

@@ -4,6 +4,7 @@
 //! binary searches. Only the newest block and the one that contains the revision are read change by change.
 
 use super::CountIndexOptions;
+use oarlock_types::event::Event;
 use oarlock_types::ids::Revision;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -73,6 +74,19 @@ impl ChangeLog {
         while self.full_bytes > self.options.change_bytes {
             self.forget_oldest();
         }
+    }
+
+    /// Adds the removals of one revision. If they alone would use up the memory, forgets them and all earlier changes.
+    pub(super) fn push_removals(&mut self, removals: &[Event]) {
+        let mut bytes = 0;
+        for removal in removals {
+            bytes += removal.key.len() + size_of::<KeyChange>();
+            if bytes > self.options.change_bytes {
+                *self = Self::new(self.options, removal.revision);
+                return;
+            }
+        }
+        removals.iter().for_each(|removal| self.push(removal.revision, &removal.key, -1));
     }
 
     /// Forgets the full blocks that have no change after `revision`.

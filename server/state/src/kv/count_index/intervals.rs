@@ -6,6 +6,7 @@ use crate::read_cost::{MeteredView, record_cost};
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::KeyRange;
+use oarlock_types::event::Event;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::ControlFlow;
@@ -65,14 +66,25 @@ impl Intervals {
         }
     }
 
-    /// Subtracts a key that was removed.
-    pub(super) fn remove(&mut self, key: &[u8]) {
+    /// Subtracts the keys of ascending removals, those of each interval at once.
+    pub(super) fn remove_ascending(&mut self, mut removals: &[Event]) {
+        while let Some(first) = removals.first().filter(|first| self.is_counted(&first.key)) {
+            let next = self.counts.range::<Bytes, _>((Excluded(&first.key), Unbounded)).next();
+            let end = next.map(|(start, _)| start).or(self.uncounted.as_ref());
+            let within = removals.partition_point(|removal| end.is_none_or(|end| removal.key < end));
+            self.remove(&first.key, within as u64);
+            removals = &removals[within..];
+        }
+    }
+
+    /// Subtracts removed keys from the interval that contains `key`.
+    pub(super) fn remove(&mut self, key: &[u8], keys: u64) {
         if !self.is_counted(key) {
             return;
         }
         let Some((start, count)) = containing(&mut self.counts, key) else { return };
-        // The count is zero only if the state is damaged, which the digest reveals.
-        *count = count.saturating_sub(1);
+        // The count is too low only if the state is damaged, which the digest reveals.
+        *count = count.saturating_sub(keys);
         if *count <= self.size / MERGE_DIVISOR && !start.is_empty() {
             let (start, count) = (start.clone(), *count);
             self.counts.remove(&start);

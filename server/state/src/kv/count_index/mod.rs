@@ -21,6 +21,7 @@ use intervals::Intervals;
 use oarlock_types::command::KeyRange;
 use oarlock_types::event::{Event, EventKind, Keyspace};
 use oarlock_types::ids::Revision;
+use std::ops::Range;
 
 /// Format of the saved intervals.
 const FORMAT: u8 = 1;
@@ -77,8 +78,19 @@ impl CountIndex {
         }
     }
 
-    /// Follows the events of the next entry. `compacted` is the compacted revision after it.
-    pub(crate) fn apply(&mut self, events: &[Event], compacted: Revision) {
+    /// Follows the events of the next entry. Those at the positions `cleared` remove keys in ascending order, in one
+    /// revision. `compacted` is the compacted revision after the entry.
+    pub(crate) fn apply(&mut self, events: &[Event], cleared: Range<usize>, compacted: Revision) {
+        if !cleared.is_empty() {
+            self.apply_each(&events[..cleared.start]);
+            self.intervals.remove_ascending(&events[cleared.clone()]);
+            self.changes.push_removals(&events[cleared.clone()]);
+        }
+        self.apply_each(&events[cleared.end..]);
+        self.changes.forget_through(compacted);
+    }
+
+    fn apply_each(&mut self, events: &[Event]) {
         for event in events.iter().filter(|event| event.keyspace == Keyspace::Kv) {
             let change = match event.kind {
                 EventKind::Put { .. } if event.previous.is_none() => {
@@ -86,7 +98,7 @@ impl CountIndex {
                     1
                 }
                 EventKind::Delete => {
-                    self.intervals.remove(&event.key);
+                    self.intervals.remove(&event.key, 1);
                     -1
                 }
                 EventKind::Put { .. }
@@ -99,7 +111,6 @@ impl CountIndex {
             };
             self.changes.push(event.revision, &event.key, change);
         }
-        self.changes.forget_through(compacted);
     }
 
     /// Returns true if [`maintain`](Self::maintain) has something to do.

@@ -44,7 +44,10 @@ impl TestState {
         });
         let body = EntryBody::Proposals { stamp: EntryStamp::single(1), proposals: proposals.collect() };
         let entry = LogEntry { index: self.machine.applied().next(), term: Term(1), body };
-        let applied = self.machine.apply(&self.view, &entry);
+        let (applied, cleared) = self.machine.apply_large(&self.view, &entry, None);
+        if let Some(span) = cleared {
+            self.view.records.retain(|key, _| !span.contains(key));
+        }
         self.view.take(&applied);
     }
 
@@ -290,6 +293,26 @@ fn a_count_visits_only_the_ends_of_its_range() {
         let (count, visited) = state.first_page(range.clone(), revision);
         assert_eq!(count, expected, "{range:?} at {revision}");
         assert!(visited < VISITED_MAX, "{visited} records for {range:?} at {revision}");
+    }
+}
+
+#[test]
+fn a_cleared_range_leaves_right_counts_now_and_before() {
+    // The removals fit into the log of changes, or replace it.
+    for change_bytes in [1 << 20, 3_000] {
+        let mut state =
+            TestState::new(CountIndexOptions { interval_keys: 16, block_changes: 10, change_bytes });
+        state.create(0..1_000);
+        let earlier = state.machine.revision();
+        let create = |number| KvOp::Put(put(key(number)));
+        state.apply([txn(vec![create(1_000), delete(span(105, 707)), create(1_001)])]);
+
+        let TestState { machine, view, .. } = &state;
+        let count = |range, at| machine.count_index.count(view, &range, at, &mut 1);
+        assert_eq!(count(all(), machine.revision()), Some(400));
+        assert_eq!(count(span(50, 800), machine.revision()), Some(148));
+        assert_eq!(count(span(50, 800), earlier), (change_bytes > 3_000).then_some(750));
+        assert!(machine.count_index.intervals.counts.len() < 30, "the empty intervals are merged");
     }
 }
 

@@ -37,6 +37,8 @@ pub(super) enum WeighingStep {
     Record(Bytes, RecordUse),
     /// Visit the records of a span, up to a number.
     Span(StoredSpan, u64, RecordUse),
+    /// Visit everything that the records of a span attach to a session that ends.
+    Attachments(StoredSpan),
     /// Measure the reply to a read, which may have begun.
     Read(Box<(RangeQuery, Option<RangeRead>)>),
     /// Visit a znode. `is_copied` if its data goes into a new record.
@@ -52,8 +54,10 @@ pub(super) enum WeighingStep {
 /// The use that a command makes of a stored record.
 #[derive(Debug)]
 pub(super) enum RecordUse {
-    /// The record is read and dropped.
+    /// The record is read and dropped. Its value is not needed.
     Visit,
+    /// The key's value is compared, or read as a number.
+    Examine,
     /// The record stands for [`FEW_KEYS`] that are overwritten. Looking up each would slow down bulk loads.
     Sample,
     /// The key's value is copied this many times, and perhaps returned.
@@ -62,8 +66,6 @@ pub(super) enum RecordUse {
     Remove { reply_left: usize },
     /// The key is removed by a [`RemovalScan`].
     Clear,
-    /// The record attaches something to a session that ends.
-    Detach,
     /// The record is the position of a claim whose session ends.
     EndClaim,
     /// The record names a shard that is read and returned.
@@ -114,10 +116,10 @@ fn is_needed_for_txn(txn: &KvTxn) -> bool {
 pub(super) fn steps(command: &Command, quotas: &Quotas) -> VecDeque<WeighingStep> {
     let mut plan = WeighingPlan::default();
     match command {
-        Command::Txn(txn) => match RemovalScan::range_of(command) {
-            Some(range) if !quotas.count_keys_of(range) => plan.delete(range, 0, RecordUse::Clear),
-            Some(_) | None => plan.txn(txn),
-        },
+        Command::Txn(txn) => {
+            plan.scanned = RemovalScan::range_of(command).filter(|range| !quotas.count_keys_of(range));
+            plan.txn(txn);
+        }
         Command::Tree(op) | Command::ZooKeeper(ZooKeeperOp::Write { op, .. }) => plan.tree(op),
         Command::CloseSession { session } | Command::ZooKeeper(ZooKeeperOp::Close { session }) => {
             plan.session(*session)
@@ -158,6 +160,8 @@ struct WeighingPlan<'c> {
     puts: usize,
     /// Keys and sizes of the large values that the command writes. Its later reads may return them.
     large_values: Vec<(&'c Bytes, usize)>,
+    /// The range that a [`RemovalScan`] removes.
+    scanned: Option<&'c KeyRange>,
 }
 
 impl<'c> WeighingPlan<'c> {
@@ -187,7 +191,7 @@ impl<'c> WeighingPlan<'c> {
 
     fn session(&mut self, session: SessionId) {
         self.known(WriteWeight { cost: 1, ..sizes::changes(3, 0, 0) });
-        self.span(keys::attached_to(session), RecordUse::Detach);
+        self.steps.push_back(WeighingStep::Attachments(keys::attached_to(session)));
     }
 
     fn acquire(&mut self, acquire: &Acquire) {
@@ -232,7 +236,8 @@ impl<'c> WeighingPlan<'c> {
             } else {
                 u64::MAX
             };
-            self.range(&compare.range, most, RecordUse::Visit);
+            let is_of_value = matches!(compare.target, CompareTarget::Value(_));
+            self.range(&compare.range, most, if is_of_value { RecordUse::Examine } else { RecordUse::Visit });
         }
 
         let written_before = self.large_values.len();
@@ -246,6 +251,12 @@ impl<'c> WeighingPlan<'c> {
     }
 
     fn operation(&mut self, op: &'c KvOp) {
+        if let Some(range) = self.scanned
+            && RemovalScan::range_of_operation(op) == Some(range)
+        {
+            return self.delete(range, 0, RecordUse::Clear);
+        }
+
         self.known(WriteWeight { reply_bytes: RECORD_BYTES, ..WriteWeight::default() });
         match op {
             KvOp::Range(query) => self.read(query),
@@ -275,7 +286,7 @@ impl<'c> WeighingPlan<'c> {
             }
             KvOp::Update { key, .. } => {
                 self.write(key, 0);
-                self.key(key, RecordUse::Visit);
+                self.key(key, RecordUse::Examine);
             }
             KvOp::PutSequential { prefix, value, .. } => {
                 self.write(prefix, value.len());

@@ -1,4 +1,6 @@
 //! Visits the records that a command touches, in steps, and adds up their weights.
+//!
+//! Weighing reads only [heads](crate::record_head). An omitted value counts if the command will read it.
 
 use super::plan::{self, RecordUse, WeighingStep};
 use super::{WriteWeight, sizes};
@@ -9,7 +11,9 @@ use crate::kv::txn::FEW_KEYS;
 use crate::lock;
 use crate::machine::Machine;
 use crate::pool::role_spans_of_session;
+use crate::read_ahead::{READ_AHEAD_NAMES_MIN, ReadAheadView};
 use crate::read_cost::{BYTES_PER_UNIT, record_cost};
+use crate::record_head::RecordHead;
 use crate::tree::{self, ZnodeRecord};
 use crate::view::View;
 use bytes::Bytes;
@@ -20,6 +24,9 @@ use oarlock_types::limits::RANGE_BYTES_MAX;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
+/// Number of a session's attachments that are listed at once.
+const ATTACHMENTS_PER_STEP: usize = 4_096;
+
 /// The steps that are left of an estimate, and the sum so far.
 #[derive(Debug)]
 pub(super) struct WriteScale {
@@ -27,8 +34,6 @@ pub(super) struct WriteScale {
     sum: BranchSum,
     /// For each open transaction, the sum before it while its first branch is weighed, and then the sum after that branch.
     alternatives: Vec<BranchSum>,
-    /// Pools that an ending session leaves. Their shards are looked up after the scan, because a visitor must not scan.
-    pools: Vec<(SessionId, Bytes)>,
 }
 
 /// The weight along one path through the branches.
@@ -42,7 +47,7 @@ struct BranchSum {
 impl WriteScale {
     pub(super) fn new(machine: &Machine, command: &Command) -> Self {
         let steps = plan::steps(command, &machine.quotas);
-        Self { steps, sum: BranchSum::default(), alternatives: Vec::new(), pools: Vec::new() }
+        Self { steps, sum: BranchSum::default(), alternatives: Vec::new() }
     }
 
     /// Counts the steps that read a single record.
@@ -67,15 +72,17 @@ impl WriteScale {
             match step {
                 WeighingStep::Known(weight) => self.add(weight),
                 WeighingStep::Record(full, mut usage) => {
-                    let bytes =
-                        view.get(&full).map_or(0, |stored| self.record(view, &full, &stored, &mut usage));
+                    let bytes = view.head(&full).map_or(0, |head| self.record(&full, &head, &mut usage));
                     self.charge(record_cost(bytes), left);
                 }
                 WeighingStep::Span(span, most, usage) => self.span(view, span, most, usage, left),
+                WeighingStep::Attachments(span) => self.attachments(view, span, left),
                 WeighingStep::Read(read) => self.read(machine, view, read, left),
                 WeighingStep::Znode { path, is_copied } => {
                     let znode = self.znode(view, &path);
-                    let bytes = znode.as_ref().map_or(0, ZnodeRecord::content_bytes);
+                    let omitted_bytes =
+                        znode.as_ref().filter(|_| is_copied).map_or(0, |znode| znode.omitted_bytes);
+                    let bytes = znode.as_ref().map_or(0, ZnodeRecord::content_bytes) + omitted_bytes;
                     let is_in_event =
                         znode.is_some_and(|znode| tree::copies_data(view, &machine.counters, &znode));
                     self.add(sizes::memory(bytes * (usize::from(is_copied) + usize::from(is_in_event))));
@@ -113,10 +120,9 @@ impl WriteScale {
         mut usage: RecordUse,
         left: &mut usize,
     ) {
-        let later_steps = self.steps.len();
         let mut next = None;
-        view.scan(&from, &to, false, &mut |full, stored| {
-            let bytes = self.record(view, full, stored, &mut usage);
+        view.scan_heads(&from, &to, false, &mut |full, head| {
+            let bytes = self.record(full, head, &mut usage);
             self.charge(record_cost(bytes), left);
             most -= 1;
             if most > 0 && *left > 0 {
@@ -126,14 +132,32 @@ impl WriteScale {
             ControlFlow::Break(())
         });
 
-        // The steps that these records have added go first, so that they do not pile up.
         if let Some(next) = next {
-            self.steps.insert(self.steps.len() - later_steps, WeighingStep::Span((next, to), most, usage));
+            self.steps.push_front(WeighingStep::Span((next, to), most, usage));
         }
-        for (session, pool) in self.pools.drain(..) {
-            for roles in role_spans_of_session(view, &pool, session) {
-                self.steps.push_front(WeighingStep::Span(roles, u64::MAX, RecordUse::Change));
+    }
+
+    /// Weighs the next attachments of a session. They are listed first, because a visitor must not scan.
+    fn attachments(&mut self, view: &dyn View, (from, to): StoredSpan, left: &mut usize) {
+        // The list has one attachment more than is weighed, at which the next step begins.
+        let most = ATTACHMENTS_PER_STEP.min(*left);
+        let mut listed = Vec::new();
+        view.scan(&from, &to, false, &mut |full, _| {
+            listed.push(Bytes::copy_from_slice(full));
+            if listed.len() > most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+
+        let read_ahead = ReadAheadView::new(view);
+        let view = if listed.len() >= READ_AHEAD_NAMES_MIN { &read_ahead } else { view };
+        let later_steps = self.steps.len();
+        for (number, full) in listed.into_iter().enumerate() {
+            if number == most || *left == 0 {
+                // The steps that these attachments have added go first, so that they do not pile up.
+                self.steps.insert(self.steps.len() - later_steps, WeighingStep::Attachments((full, to)));
+                return;
             }
+            let bytes = full.len() + self.attachment(view, &full);
+            self.charge(record_cost(bytes), left);
         }
     }
 
@@ -167,28 +191,33 @@ impl WriteScale {
     }
 
     /// Adds the memory and the reply of a record's use. Returns the number of bytes that it touches.
-    fn record(&mut self, view: &dyn View, full: &[u8], stored: &Bytes, usage: &mut RecordUse) -> usize {
+    fn record(&mut self, full: &[u8], head: &RecordHead, usage: &mut RecordUse) -> usize {
+        let stored = &head.bytes;
         let bytes = full.len() + stored.len();
+        let whole_bytes = bytes + head.omitted_bytes();
         let attachments = || usize::from(KeyRecord::decode(stored).owner != SessionId(0));
         match usage {
             RecordUse::Visit => {}
+            RecordUse::Examine => return whole_bytes,
             RecordUse::Sample => return FEW_KEYS * bytes,
             RecordUse::Rewrite { copies, is_returned } => {
-                self.add(sizes::memory(*copies * bytes));
+                self.add(sizes::memory(*copies * whole_bytes));
                 if *is_returned {
-                    self.add(sizes::returned(1, bytes));
+                    self.add(sizes::returned(1, whole_bytes));
                 }
+                return whole_bytes;
             }
             RecordUse::Remove { reply_left } => {
                 self.add(sizes::changes(1 + attachments(), 1, full.len()));
                 if *reply_left > 0 {
-                    let returned = KeyRecord::decode(stored).quota_amounts(&full[1..]).bytes as usize;
+                    let returned =
+                        KeyRecord::decode(stored).value.len() + head.omitted_bytes() + full.len() - 1;
                     *reply_left = reply_left.saturating_sub(returned);
                     self.add(sizes::returned(1, returned));
+                    return whole_bytes;
                 }
             }
             RecordUse::Clear => self.add(sizes::changes(attachments(), 1, full.len())),
-            RecordUse::Detach => return bytes + self.attachment(view, full),
             RecordUse::EndClaim => {
                 // The cost is returned as bytes, so that it also counts towards a heavy entry.
                 let WriteWeight { cost, memory_bytes, .. } = sizes::claim(full);
@@ -207,7 +236,7 @@ impl WriteScale {
         match keyspace {
             Keyspace::Kv => {
                 self.add(sizes::attached_key(&name));
-                view.get(&keys::kv(&name)).map_or(0, |stored| stored.len())
+                view.head(&keys::kv(&name)).map_or(0, |head| head.bytes.len())
             }
             Keyspace::Tree => {
                 self.add(sizes::znode(&name));
@@ -220,7 +249,9 @@ impl WriteScale {
             }
             Keyspace::Pool => {
                 self.add(sizes::changes(4, 2, name.len()));
-                self.pools.push((session, name));
+                for roles in role_spans_of_session(view, &name, session) {
+                    self.steps.push_front(WeighingStep::Span(roles, u64::MAX, RecordUse::Change));
+                }
                 0
             }
         }
@@ -228,7 +259,7 @@ impl WriteScale {
 
     /// Adds the memory of the access list that a znode's event carries. Returns the znode.
     fn znode(&mut self, view: &dyn View, path: &[u8]) -> Option<ZnodeRecord> {
-        let znode = tree::znode(view, path)?;
+        let znode = tree::head(view, path)?;
         self.add(sizes::memory(znode.acl.len()));
         Some(znode)
     }

@@ -1,17 +1,51 @@
 //! Compares the removal of ranges by a scan, on a store, with their removal key by key, on a map.
 
 use super::*;
-use oarlock_state::{Machine, RemovalScan};
-use oarlock_types::command::{KeyRange, KvOp, KvPut, KvTxn, OpenSession, RangeQuery};
+use oarlock_state::{AppliedEntry, ClearedSpan, Machine, RemovalScan};
+use oarlock_types::command::{
+    Compare, CompareOp, CompareTarget, Guard, IdempotencyKey, KeyRange, KvOp, KvPut, KvTxn, OpenSession,
+    QueryReply, RangeQuery, TokenScope,
+};
 use oarlock_types::quota::{QuotaLimits, QuotaOp, QuotaScope};
 use oarlock_types::{
-    Caller, Command, EntryBody, EntryStamp, LogEntry, Proposal, ProposalId, ReleaseLevel, Term,
+    Caller, Command, EntryBody, EntryStamp, LogEntry, Proposal, ProposalId, Query, ReleaseLevel, Term,
 };
 
 #[test]
 fn a_scan_removes_a_range_as_its_single_keys_would_be() {
-    let cleared: usize = (0..80).map(|seed| RemovalRun::new(seed).run()).sum();
-    assert!(cleared > 200, "only {cleared} ranges were cleared");
+    let mut cleared = ClearedCounts::default();
+    (0..80).for_each(|seed| RemovalRun::new(seed).run(&mut cleared));
+    let ClearedCounts { all, beside_other_changes, with_written_keys } = cleared;
+    assert!(all > 250 && beside_other_changes > 30 && with_written_keys > 80, "{cleared:?}");
+}
+
+/// Numbers of the ranges that a scan has cleared.
+#[derive(Debug, Default)]
+struct ClearedCounts {
+    all: usize,
+    /// The same transaction has changed other keys.
+    beside_other_changes: usize,
+    /// Some keys were written behind the scan, and so have mutations of their own.
+    with_written_keys: usize,
+}
+
+impl ClearedCounts {
+    fn add(&mut self, span: &ClearedSpan, applied: &AppliedEntry) {
+        let of_revision = applied.events.iter().filter(|event| event.revision == span.revision).count();
+        let is_removal = |mutation: &Mutation| span.contains(&mutation.key) && mutation.value.is_none();
+        self.all += 1;
+        self.beside_other_changes += usize::from(of_revision > span.events.len());
+        self.with_written_keys += usize::from(applied.mutations.iter().any(is_removal));
+    }
+}
+
+fn proposal(command: Command) -> Proposal {
+    let id = ProposalId::default();
+    Proposal { id, request: None, idempotency: None, guards: Vec::new(), caller: Caller::Anonymous, command }
+}
+
+fn delete(range: KeyRange) -> KvOp {
+    KvOp::Delete { range, want_previous: false, limit: 0 }
 }
 
 /// Two replicas that apply the same entries.
@@ -33,19 +67,20 @@ impl RemovalRun {
         Self { chance: TestRandom(seed), scanning: plain.clone(), plain, map, store, flush: None, scan: None }
     }
 
-    /// Returns the number of ranges that were cleared.
-    fn run(&mut self) -> usize {
-        self.apply(vec![Command::RaiseReleaseLevel { level: ReleaseLevel::KNOWN }], false);
-        let mut cleared = 0;
+    fn run(&mut self, cleared: &mut ClearedCounts) {
+        self.apply(vec![proposal(Command::RaiseReleaseLevel { level: ReleaseLevel::KNOWN })], false, cleared);
         for _ in 0..150 {
             if self.scan.is_none() {
                 self.scan = Some(RemovalScan::new(self.range()));
             }
             let most = self.chance.below(6) as usize;
-            self.scan.as_mut().expect("it was just made").step(&self.store, most).expect("few keys");
-            let commands = (0..=self.chance.below(4)).map(|_| self.command()).collect();
+            let scan = self.scan.as_mut().expect("it was just made");
+            if scan.step(&self.store, most).expect("few keys").is_some() {
+                scan.prepare_events(most);
+            }
+            let proposals = (0..=self.chance.below(4)).map(|_| self.proposal()).collect();
             let is_heavy = self.chance.below(3) == 0;
-            cleared += usize::from(self.apply(commands, is_heavy));
+            self.apply(proposals, is_heavy, cleared);
             match self.chance.below(8) {
                 0 => self.finish_flush(),
                 1 if self.flush.is_none() => self.flush = self.store.freeze_now(),
@@ -53,7 +88,7 @@ impl RemovalRun {
             }
             self.compare();
         }
-        cleared
+        assert_eq!(self.scanning.check(&self.store), Ok(()));
     }
 
     fn key(&mut self) -> Bytes {
@@ -71,9 +106,61 @@ impl RemovalRun {
         KvOp::Put(KvPut { key: self.key(), value: self.key(), owner, if_absent, ..KvPut::default() })
     }
 
+    fn scanned_range(&self) -> KeyRange {
+        self.scan.as_ref().expect("there is one").range().clone()
+    }
+
+    /// Returns a read of the present or of a recent revision.
+    fn read(&mut self) -> KvOp {
+        let recent = Revision(self.plain.revision().get().saturating_sub(self.chance.below(3)));
+        let revision = if self.chance.below(2) == 0 { recent } else { Revision(0) };
+        KvOp::Range(RangeQuery {
+            reverse: self.chance.below(2) == 0,
+            revision,
+            ..RangeQuery::of(self.range())
+        })
+    }
+
+    /// Returns a transaction that may remove the scanned range among other operations, in any branch.
+    fn mixed_txn(&mut self, depth: usize) -> KvTxn {
+        let range = if self.chance.below(4) == 0 { self.range() } else { KeyRange::Key(self.key()) };
+        let compare = Compare { range, target: CompareTarget::Version(0), op: CompareOp::Equal };
+        let [then, otherwise] = [4, 2].map(|most| {
+            let operations = (0..=self.chance.below(most)).map(|_| match self.chance.below(10) {
+                0..4 => delete(self.scanned_range()),
+                4 => delete(self.range()),
+                5 => delete(KeyRange::Key(self.key())),
+                6 if depth == 0 => KvOp::Txn(self.mixed_txn(depth + 1)),
+                7 => self.read(),
+                _ => self.put(),
+            });
+            operations.collect()
+        });
+        KvTxn { compare: vec![compare], then, otherwise }
+    }
+
+    /// Returns a proposal, some with a guard or with an idempotency key. Both are from few, so that some are rejected or
+    /// repeated.
+    fn proposal(&mut self) -> Proposal {
+        let mut proposal = proposal(self.command());
+        if self.chance.below(8) == 0 {
+            let key = self.key();
+            let query = Query::Range(RangeQuery::of(KeyRange::Key(key.clone())));
+            let Ok(QueryReply::Range(found)) = self.plain.read(&self.map, &query) else {
+                panic!("a key can be read");
+            };
+            let token = found.records.first().map_or(Revision(1), |record| record.create_revision);
+            proposal.guards.push(Guard { scope: TokenScope::Key(key), token });
+        }
+        if self.chance.below(8) == 0 {
+            proposal.idempotency =
+                Some(IdempotencyKey { key: self.key(), retain_ms: 1_000, not_after_ms: 0, checksum: 0 });
+        }
+        proposal
+    }
+
     fn command(&mut self) -> Command {
         let txn = |then| Command::Txn(KvTxn { then, ..KvTxn::default() });
-        let delete = |range| txn(vec![KvOp::Delete { range, want_previous: false, limit: 0 }]);
         let id = SessionId(1 + self.chance.below(2));
         match self.chance.below(40) {
             0 => Command::CloseSession { session: id },
@@ -93,23 +180,18 @@ impl RemovalRun {
                     QuotaOp::Remove { of }
                 })
             }
-            6..8 => delete(self.range()),
-            8..13 => delete(self.scan.as_ref().expect("there is one").range().clone()),
-            13..15 => delete(KeyRange::Key(self.key())),
-            15..19 => {
-                txn(vec![KvOp::Range(RangeQuery { reverse: id.get() == 1, ..RangeQuery::of(self.range()) })])
-            }
+            6 => txn(vec![delete(self.range())]),
+            7..9 => txn(vec![delete(self.scanned_range())]),
+            9..15 => Command::Txn(self.mixed_txn(0)),
+            15..17 => txn(vec![delete(KeyRange::Key(self.key()))]),
+            17..20 => txn(vec![self.read()]),
             _ => txn((0..2).map(|_| self.put()).collect()),
         }
     }
 
-    /// Applies an entry as a member does. Returns true if a range was cleared.
-    fn apply(&mut self, commands: Vec<Command>, is_heavy: bool) -> bool {
-        let proposals = commands.into_iter().map(|command| {
-            let (id, caller) = (ProposalId::default(), Caller::Anonymous);
-            Proposal { id, request: None, idempotency: None, guards: Vec::new(), caller, command }
-        });
-        let body = EntryBody::Proposals { stamp: EntryStamp::single(1), proposals: proposals.collect() };
+    /// Applies an entry as a member does.
+    fn apply(&mut self, proposals: Vec<Proposal>, is_heavy: bool, counts: &mut ClearedCounts) {
+        let body = EntryBody::Proposals { stamp: EntryStamp::single(1), proposals };
         let entry = LogEntry { index: self.plain.applied().next(), term: Term(1), body };
         let expected = self.plain.apply(&self.map, &entry);
         self.map.take(&expected);
@@ -124,8 +206,10 @@ impl RemovalRun {
         };
         assert_eq!((&applied.outcomes, &applied.events), (&expected.outcomes, &expected.events));
         assert_eq!(self.scanning.digest(), self.plain.digest());
-        self.scan.take_if(|scan| scan.is_outdated_by(&applied.mutations));
-        let is_cleared = cleared.is_some();
+        self.scan.take_if(|scan| !scan.follow(&applied.mutations));
+        if let Some(span) = &cleared {
+            counts.add(span, &applied);
+        }
         match branch {
             Some(mut branch) => {
                 branch.write_large(applied.events, cleared, applied.mutations, entry.index.get());
@@ -133,7 +217,6 @@ impl RemovalRun {
             }
             None => self.store.write_with_events(applied.events, applied.mutations, entry.index.get()),
         }
-        is_cleared
     }
 
     fn finish_flush(&mut self) {
