@@ -20,7 +20,7 @@
 //! work can be too large for a round:
 //!
 //! * *A read* that counts or searches a range continues in the next round, at the same revision.
-//! * *A [heavy entry](applier::heavy_entry)*, which removes or examines a range, is applied on another thread.
+//! * *A [heavy entry](applier::heavy_entry)*, which removes a range or reads much, is applied on another thread.
 //! * *A write* that removes a range is refused if the range has more keys than one write may remove. The member that
 //!   received the write counts the keys first, in as many rounds as needed.
 //!

@@ -43,13 +43,13 @@ impl Applier {
 
             // An entry is applied as a whole. One that needs more than a round goes to another thread, so that this
             // one can go on with heartbeats and keep-alives.
-            let weight = self.machine.weigh(&self.store, &entry, records_max);
-            if weight.walked >= records_max {
+            let Some((applied, cost)) = self.machine.apply_unless_heavy(&self.store, &entry, records_max)
+            else {
                 self.apply_heavy_entry(entry);
                 break;
-            }
-            records_left = records_left.saturating_sub(weight.plain + weight.walked);
-            self.apply(now, &entry, writes);
+            };
+            records_left = records_left.saturating_sub(cost);
+            self.store_applied(now, &entry, applied, writes);
         }
 
         if self.heavy_entry.is_none() {
@@ -60,9 +60,15 @@ impl Applier {
         }
     }
 
-    fn apply(&mut self, now: Now, entry: &LogEntry, writes: &mut PendingWrites) {
+    /// Writes the result of an entry to the store, and publishes its effects.
+    fn store_applied(
+        &mut self,
+        now: Now,
+        entry: &LogEntry,
+        mut applied: AppliedEntry,
+        writes: &mut PendingWrites,
+    ) {
         test_assert!(!self.installing && self.heavy_entry.is_none(), "nothing else changes the state");
-        let mut applied = self.machine.apply(&self.store, entry);
         // The observer needs the mutations and events, which are moved to the store below.
         self.observe_applied(entry, &applied);
 
@@ -181,9 +187,7 @@ impl Applier {
                 Command::TouchSessions { sessions } if is_own => {
                     self.tracker.touch_applied(proposal.id.count, sessions);
                 }
-                Command::ExpireSessions { .. } if is_own => {
-                    self.tracker.expiry_applied(self.store.latest_events().len());
-                }
+                Command::ExpireSessions { .. } if is_own => self.tracker.expiry_applied(),
                 _ => {}
             }
         }

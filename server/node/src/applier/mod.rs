@@ -195,7 +195,7 @@ impl Applier {
         let reads_left = self.serve_reads(now);
         let znode_reads_left = self.serve_znode_reads();
         let removals_left = !self.installing && self.continue_scan_ahead(now);
-        let sessions_left = self.serve_sessions(now);
+        let sessions_left = self.serve_sessions(now, writes.allowance);
         // `serve_watches` comes last, because it sends all remaining watch frames.
         let watches_left = self.serve_watches();
         test_assert!(self.frames.is_empty(), "no frame waits for the next round");

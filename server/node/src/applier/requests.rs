@@ -259,7 +259,7 @@ impl Applier {
 
     /// Replies to keep-alives, and proposes touches and expiries of sessions. After a tick, also does the [timed
     /// work](super::timed_work). Returns true if there is more to do at once.
-    pub(super) fn serve_sessions(&mut self, now: Now) -> bool {
+    pub(super) fn serve_sessions(&mut self, now: Now, allowance: usize) -> bool {
         let applied = self.machine.applied().get();
         for answers in self.tracker.take_replies(now.mono_us, applied) {
             let KeepAliveReplies { to, batch, sessions, denied } = answers;
@@ -286,7 +286,7 @@ impl Applier {
             }
             return false;
         }
-        self.to_driver.extend(self.tracker.take_due(now.mono_us).map(ToDriver::Propose));
+        self.propose_expiries(now, allowance);
         if std::mem::take(&mut self.ticked) {
             self.remove_idle_znodes(now);
             self.release_overdue(now);

@@ -1,15 +1,18 @@
-//! Work that the leader starts when a deadline has passed: it removes expired container and TTL znodes, and ends delays
-//! of locks and shards, and the wait for absent pool members.
+//! Work that the leader starts when a deadline has passed: it ends sessions, removes expired container and TTL znodes,
+//! and ends delays of locks and shards, and the wait for absent pool members.
 
 use super::Applier;
 use crate::io::Now;
 use crate::messages::ToDriver;
 use bytes::Bytes;
 use oarlock_state::machine::DEADLINES;
+use oarlock_state::machine::write_weight::WriteWeight;
 use oarlock_types::command::QueryReply;
 use oarlock_types::tree::{TreeOp, TreeQuery, TreeReply};
 use oarlock_types::{Command, Query};
 
+/// Divisor of the records of a round, for an entry of expiries. Removing an attached key costs several plain writes.
+const EXPIRIES_DIVISOR: usize = 4;
 /// Number of znodes that are examined in one tick.
 const ZNODES_PER_TICK: u64 = 256;
 
@@ -35,6 +38,14 @@ const UNSTORED_MS: u64 = 5_000;
 const UNSTORED_DIVISOR: u64 = 16;
 
 impl Applier {
+    /// Proposes to end the sessions whose deadline has passed, as many as fit into a round and into the allowance.
+    pub(super) fn propose_expiries(&mut self, now: Now, allowance: usize) {
+        let cost = self.options.round_records.div_ceil(EXPIRIES_DIVISOR);
+        let mut room = WriteWeight { cost, memory_bytes: allowance, reply_bytes: 0 };
+        let reserve = |session| self.machine.reserve_session_end(&self.store, session, &mut room);
+        self.to_driver.extend(self.tracker.take_due(now.mono_us, reserve).map(ToDriver::Propose));
+    }
+
     /// Proposes to end everything whose deadline has passed: delays of locks and shards, absences of pool members,
     /// moves of shards that take too long, and pauses of pools. Also continues the counting for new quotas. The
     /// timestamp of the log entry decides, so a proposal that comes too early changes nothing.

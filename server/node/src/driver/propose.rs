@@ -181,8 +181,10 @@ impl RaftDriver {
         let mut batch: Vec<Proposal> =
             self.own_commands.drain(..own).map(|command| leader_proposal(id, command)).collect();
 
-        // Touches go on while the writes of clients wait.
-        if !self.takes_client_writes() {
+        // Touches go on while the writes of clients wait. An expiry may take a whole allowance, and an entry has room
+        // for only two of them, so those writes follow in the next entry.
+        let has_expiry = batch.iter().any(|own| matches!(own.command, Command::ExpireSessions { .. }));
+        if has_expiry || !self.takes_client_writes() {
             return (batch, EntryParts { own, forwarded: 0, forwarded_bytes: 0, local: 0 });
         }
 

@@ -49,9 +49,9 @@ impl TestLeader {
             self.now_us += SECOND / 10;
             self.confirm();
             self.tracker.advance(self.now_us);
-            while let Some(command) = self.tracker.take_due(self.now_us) {
+            while let Some(command) = self.tracker.take_due(self.now_us, |_| true) {
                 due.extend(expired_ids(Some(command)));
-                self.tracker.expiry_applied(0);
+                self.tracker.expiry_applied();
             }
         }
         due
@@ -309,7 +309,7 @@ fn nothing_expires_without_contact() {
     for _ in 0..100 {
         led.now_us += SECOND / 10;
         led.tracker.advance(led.now_us);
-        assert_eq!(expired_ids(led.tracker.take_due(led.now_us)), NOBODY);
+        assert_eq!(expired_ids(led.tracker.take_due(led.now_us, |_| true)), NOBODY);
     }
     // The contact returns. The time without it does not count.
     assert_eq!(led.run(SECOND), NOBODY);
@@ -368,27 +368,24 @@ fn many_sessions_are_cheap() {
 }
 
 #[test]
-fn many_expire_a_few_at_a_time() {
+fn an_entry_of_expiries_ends_when_it_is_full() {
     let mut led = TestLeader::new();
-    for id in 1..=2_000 {
+    for id in 1..=300 {
         led.open(id, 1);
     }
     assert_eq!(led.run(9 * SECOND / 10), NOBODY);
-    let mut next = |changes: usize| {
+    let mut next = |mut room: usize| {
         led.now_us += SECOND / 10;
         led.confirm();
         led.tracker.advance(led.now_us);
-        let few = expired_ids(led.tracker.take_due(led.now_us));
+        let reserve = |_| room.checked_sub(1).map(|left| room = left).is_some();
+        let few = expired_ids(led.tracker.take_due(led.now_us, reserve));
         assert!(!led.tracker.has_more(), "the next ones wait for these");
-        assert_eq!(expired_ids(led.tracker.take_due(led.now_us)), NOBODY);
-        led.tracker.expiry_applied(changes);
-        few.len()
+        assert_eq!(expired_ids(led.tracker.take_due(led.now_us, |_| true)), NOBODY);
+        led.tracker.expiry_applied();
+        few
     };
-    let light: Vec<usize> = (0..6).map(|_| next(0)).collect();
-    assert_eq!(light, [16, 32, 64, 128, 128, 128]);
-    let heavy: Vec<usize> = (0..9).map(|_| next(10_000)).collect();
-    assert_eq!(heavy, [128, 64, 32, 16, 8, 4, 2, 1, 1], "sessions with many keys each");
-    let rest: usize = (0..20).map(|_| next(0)).sum();
-    assert_eq!(rest, 2_000 - 496 - 256);
-    assert_eq!(led.run(SECOND), NOBODY);
+    assert_eq!(next(3), [1, 2, 3]);
+    assert_eq!(next(0), [4], "a session that fits no entry ends alone");
+    assert_eq!([1_000; 4].map(|room| next(room).len()), [128, 128, 40, 0]);
 }

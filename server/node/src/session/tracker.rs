@@ -11,13 +11,9 @@ use oarlock_types::limits::SESSIONS_PER_ENTRY_MAX;
 use oarlock_types::{Index, MemberId, SessionChange, SessionId};
 use std::collections::BTreeMap;
 
-/// Number of sessions in the first expiry entry, and the limit for later ones. Ending a session costs more than a
-/// write, and writes must wait until the whole entry is applied. So an entry ends only a few sessions, and the next
-/// one is proposed after it was applied. Its size depends on the number of changes in the previous entry.
-const EXPIRIES_FIRST: usize = 16;
+/// Limit on the sessions in one expiry entry. Writes must wait until a whole entry is applied. So an entry ends only a
+/// few sessions, and the next one is proposed after it was applied.
 const EXPIRIES_PER_ENTRY: usize = 128;
-/// Number of changes in an expiry entry above which the next one ends fewer sessions.
-const CHANGES_PER_ENTRY: usize = 256;
 /// Limit on the sessions in one touch entry, which costs less.
 const TOUCHES_PER_ENTRY: usize = 2_048;
 /// Limit on the deadlines examined in one round. Most of them were extended since they were stored.
@@ -67,8 +63,6 @@ pub(super) struct LeaderDeadlines {
     deadlines: Deadlines,
     /// Monotonic time at which expiries were proposed that are not applied yet.
     expiring_us: Option<u64>,
-    /// Number of sessions in the next expiry entry.
-    expiries_max: usize,
     /// More deadlines have passed than were examined.
     due_left: bool,
     pub(super) touches: Vec<SessionId>,
@@ -179,7 +173,6 @@ impl Tracker {
             confirmed: (0, 0),
             deadlines,
             expiring_us: None,
-            expiries_max: EXPIRIES_FIRST,
             due_left: false,
             touches: Vec::new(),
             acks: KeepAliveQueue::new(self.options.waiting_max),
@@ -245,14 +238,10 @@ impl Tracker {
         }
     }
 
-    /// Reports that the proposed expiries were applied, in an entry with this number of changes. The next ones may
-    /// follow.
-    pub fn expiry_applied(&mut self, changes: usize) {
+    /// Reports that the proposed expiries were applied. The next ones may follow.
+    pub fn expiry_applied(&mut self) {
         if let Some(leader) = &mut self.leader {
             leader.expiring_us = None;
-            let is_much = changes > CHANGES_PER_ENTRY;
-            leader.expiries_max = if is_much { leader.expiries_max / 2 } else { leader.expiries_max * 2 }
-                .clamp(1, EXPIRIES_PER_ENTRY);
         }
     }
 
@@ -311,7 +300,10 @@ impl Tracker {
 
     /// Expiries to propose at monotonic time `now_us`, up to a limit. Returns none while earlier ones are not
     /// applied, while entries of earlier terms are not applied, or without contact to a quorum.
-    pub fn take_due(&mut self, now_us: u64) -> Option<Command> {
+    ///
+    /// `reserve` adds the end of a session to the entry's weight, and returns false if the entry has no room for it.
+    /// The entry then ends before that session, unless it is the first.
+    pub fn take_due(&mut self, now_us: u64, mut reserve: impl FnMut(SessionId) -> bool) -> Option<Command> {
         let fair_us = self.clock.now_us();
         let contact_max_us = self.options.contact_us;
         let leader = self.leader.as_mut()?;
@@ -337,19 +329,19 @@ impl Tracker {
                 continue;
             };
             session.heap_time_us = session.due_us(open_us);
-            if session.heap_time_us <= settled_us {
+            let is_due = session.heap_time_us <= settled_us;
+            let is_full = is_due && !reserve(id);
+            if is_due && (!is_full || sessions.is_empty()) {
                 session.begin_expiry();
                 session.heap_time_us = fair_us + EXPIRE_AGAIN_US;
                 sessions.push((id, session.last_touch));
             }
             leader.deadlines.add(session.heap_time_us, id);
-            if sessions.len() == leader.expiries_max {
+            if is_full || sessions.len() == EXPIRIES_PER_ENTRY {
                 break;
             }
         }
-        if sessions.len() < leader.expiries_max {
-            leader.expiries_max = EXPIRIES_FIRST;
-        }
+
         leader.due_left = sessions.is_empty() && leader.deadlines.is_due(settled_us);
         leader.expiring_us = (!sessions.is_empty()).then_some(now_us);
         (!sessions.is_empty()).then_some(Command::ExpireSessions { sessions })

@@ -5,8 +5,8 @@ use crate::request::{
     Consistency, MemberReply, MemberRequest, Origin, SINGLE_CALLS, WatchFrame, WriteRequest,
 };
 use oarlock_types::command::{
-    Compare, CompareOp, CompareTarget, Guard, IdempotencyKey, KeyRange, KvOp, KvOpReply, KvTxn, ReplyBody,
-    TokenScope, TxnReply,
+    Compare, CompareOp, CompareTarget, Guard, IdempotencyKey, KeyRange, KvOp, KvOpReply, KvPut, KvTxn,
+    ReplyBody, TokenScope, TxnReply,
 };
 use oarlock_types::{Command, EventKind};
 
@@ -214,4 +214,41 @@ fn a_scan_whose_write_never_comes_is_dropped() {
     assert_eq!(members_that_scan(&cluster), 2);
     cluster.run_ms(20_000);
     assert_eq!(members_that_scan(&cluster), 0);
+}
+
+#[test]
+fn sessions_that_expire_together_end_in_entries_that_fit_a_round() {
+    let mut cluster = SimulatedCluster::with(3, |options| options.round_records = 100);
+    let sessions: Vec<_> = (0..20).map(|_| cluster.open_session(1, 1_000)).collect();
+    for owner in sessions.iter().copied() {
+        let put = |key| KvOp::Put(KvPut { key: format!("{owner}/{key}").into(), owner, ..KvPut::default() });
+        let txn = KvTxn { then: (0..10).map(put).collect(), ..KvTxn::default() };
+        assert!(matches!(cluster.write(1, Command::Txn(txn)), Some(Ok(_))));
+    }
+
+    // A heavy entry would never end.
+    cluster.nodes.values_mut().for_each(|node| node.applies_slowly = true);
+    cluster.run_ms(2_000);
+    assert!(matches!(cluster.write(2, put("k", "v")), Some(Ok(_))));
+    assert!(sessions.iter().all(|session| !cluster.has_session(3, *session)));
+}
+
+#[test]
+fn small_writes_over_large_values_hold_up_no_keep_alive() {
+    let mut cluster = SimulatedCluster::with(3, |options| options.round_records = 100);
+    let session = cluster.open_session(1, 3_000);
+    let keys: Vec<String> = (0..20).map(|key| format!("k{key}")).collect();
+    for key in &keys {
+        cluster.write(1, put(key, &"x".repeat(50_000)));
+    }
+
+    cluster.nodes.values_mut().for_each(|node| node.applies_slowly = true);
+    for key in &keys {
+        cluster.ask(1, CLIENT, MemberRequest::Write(WriteRequest::of(put(key, "small"))));
+    }
+    cluster.run_ms(1_000);
+    let alive = cluster.call(2, MemberRequest::KeepAlive { session });
+    assert_eq!(alive, Some(Ok(MemberReply::Alive { valid_for_ms: 3_000 })));
+    assert!((1..=3).all(|id| cluster.apply(id)), "the entry has left its round");
+    assert_eq!(cluster.get(3, "k19").as_deref(), Some("small"));
 }

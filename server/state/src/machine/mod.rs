@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `execution`, `execute`, `guard` | one entry; the order of checks for one proposal; fencing tokens |
 //! | [`weight`], [`range_delete`] | the cost of an entry; large deletions, and their rejection before they are proposed |
+//! | `read_limit` | the limit on the reads of an entry that is applied within a round |
 //! | [`write_weight`] | cost, memory and reply of a write, before it is proposed |
 //! | `query`, [`stepped_read`] | reads, and those that take several steps |
 //! | `first_change` | the revision up to which a range has not changed |
@@ -58,6 +59,7 @@ mod guard;
 mod lineage;
 mod query;
 pub mod range_delete;
+mod read_limit;
 mod refound;
 pub mod stepped_read;
 mod subjects;

@@ -1,15 +1,26 @@
-//! The cost of an entry, estimated before it is applied.
+//! The cost of an entry, which decides whether it is applied within a round.
 //!
 //! Most entries cost as much as they have proposals. Some remove a range of keys, compare or count one, or end sessions
-//! with many keys: these are a few bytes in the log, and up to a million records in the state.
+//! with many keys: these are a few bytes in the log, and up to a million records in the state. Their cost is
+//! estimated ahead. All other work shows in the entry's reads, which [have a limit](super::read_limit).
 
-use crate::machine::Machine;
+use crate::machine::read_limit::{LimitedView, ReadAmount};
 use crate::machine::subjects::SubjectOp;
 use crate::machine::write_weight::WriteWeighing;
+use crate::machine::{AppliedEntry, Machine};
+use crate::pool;
+use crate::quota::Quotas;
 use crate::view::View;
 use oarlock_types::command::{Command, EntryBody, KvOp, KvTxn, LogEntry};
 use oarlock_types::match_command;
+use oarlock_types::pool::{PoolOp, ShardSet};
 use oarlock_types::tree::{TreeOp, ZooKeeperOp};
+
+/// Number of accesses to the state that one unit of an estimate covers, so that ordinary writes stay below the limit.
+const ACCESSES_PER_UNIT: usize = 16;
+/// Number of rounds from which an entry of small writes is heavy. Bulk loads stay below it. Releases and touches can
+/// reach it, because they never wait for a turn.
+const PLAIN_ROUNDS_MAX: usize = 8;
 
 /// Estimated cost of an entry. The sum of both numbers is an upper bound for the number of keys that the entry changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,6 +33,35 @@ pub struct EntryWeight {
 }
 
 impl Machine {
+    /// Applies an entry like [`apply`](Self::apply), and returns its cost, too. Returns `None` and changes nothing if
+    /// the entry is heavy: it needs more than a round, which has `round_cost` records plus KiB.
+    pub fn apply_unless_heavy(
+        &mut self,
+        view: &dyn View,
+        entry: &LogEntry,
+        round_cost: usize,
+    ) -> Option<(AppliedEntry, usize)> {
+        let EntryWeight { plain, walked } = self.weigh(view, entry, round_cost);
+        if walked >= round_cost || plain / PLAIN_ROUNDS_MAX >= round_cost {
+            return None;
+        }
+
+        let estimate = plain + walked;
+        let covered_accesses = ACCESSES_PER_UNIT * estimate;
+        let limit = ReadAmount { accesses: covered_accesses.saturating_add(round_cost), kib: round_cost };
+        let limited = LimitedView::new(view, limit);
+        let Some(execution) = limited.run(|view| self.execute_entry(view, entry, None)) else {
+            // The execution had taken the quotas, and a cache that fills again by itself. It had changed nothing else
+            // but the configuration, which the same entry sets again.
+            self.quotas = Quotas::load(view);
+            return None;
+        };
+
+        let ReadAmount { accesses, kib } = limited.amount();
+        let cost = plain + walked.max(kib) + accesses.saturating_sub(covered_accesses);
+        Some((self.finish(execution), cost))
+    }
+
     /// Estimates the cost of an entry. Stops reading when `walked` reaches `most`.
     pub fn weigh(&self, view: &dyn View, entry: &LogEntry, most: usize) -> EntryWeight {
         let EntryBody::Proposals { proposals, .. } = &entry.body else {
@@ -29,6 +69,7 @@ impl Machine {
         };
 
         let mut weight = EntryWeight::default();
+        let mut deletes_pool = false;
         for command in proposals.iter().map(|proposal| &proposal.command) {
             weight.plain += 1 + operations(command);
             // Only the size of the request limits the operations of a ZooKeeper client, and the changes of etcd.
@@ -37,6 +78,13 @@ impl Machine {
             }
             if let Command::EtcdMove(op) = command {
                 weight.walked += op.weight();
+            }
+            // New slots are written without a read. Programs create their pool at each start, which mostly does nothing.
+            deletes_pool |= matches!(command, Command::Pool(PoolOp::Delete { .. }));
+            if let Command::Pool(PoolOp::Create { pool: name, shards: ShardSet::Slots(slots), .. }) = command
+                && (deletes_pool || !pool::exists(view, name))
+            {
+                weight.walked += *slots as usize;
             }
             if weight.walked < most && WriteWeighing::is_needed(command) {
                 weight.walked += self.walked_by(view, command, most - weight.walked);

@@ -45,5 +45,5 @@ pub(crate) use check::check;
 pub(crate) use execute::execute;
 pub(crate) use failover::{delays_of_members, grant_again, sessions_of_members};
 pub(crate) use layout::{POOL_SPAN, SHARD_SPAN, all_role_keys, shards as shard_span};
-pub(crate) use read::{epoch, next_due, read};
+pub(crate) use read::{epoch, exists, next_due, read};
 pub(crate) use session_end::{end_session, role_spans_of_session};

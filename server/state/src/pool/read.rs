@@ -113,3 +113,8 @@ fn list(view: &dyn View, prefix: &[u8], after: &[u8], limit: u64) -> PoolReply {
     });
     PoolReply::Listed { pools, more }
 }
+
+/// Returns true if there is a pool of this name.
+pub(crate) fn exists(view: &dyn View, name: &[u8]) -> bool {
+    view.get(&layout::pool(name)).is_some()
+}

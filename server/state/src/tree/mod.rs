@@ -41,7 +41,7 @@ pub use layout::is_children_counts;
 pub(crate) use layout::znode as znode_key;
 pub(crate) use read::read;
 pub(crate) use records::ZnodeRecord;
-pub(crate) use store::znode;
+pub(crate) use store::head;
 
 use bytes::Bytes;
 use oarlock_types::quota::QuotaAmounts;

@@ -13,6 +13,7 @@ use crate::machine::Machine;
 use crate::session::exactly_once::{self, IdempotencyScope};
 use crate::view::View;
 use oarlock_types::command::{Command, Proposal, Rejection};
+use oarlock_types::ids::SessionId;
 use scale::WriteScale;
 
 /// Estimated demands of a write. Of two branches, the heavier one counts.
@@ -86,6 +87,17 @@ impl Machine {
             return Some(WriteWeight::default());
         }
         scale.get_or_insert_with(|| WriteScale::new(self, &proposal.command)).advance(self, view, left)
+    }
+
+    /// Subtracts the cost and memory of a session's end from `room`. If they do not fit, returns false and leaves no
+    /// room. Reads no more than the room's cost, however much the session holds.
+    pub fn reserve_session_end(&self, view: &dyn View, session: SessionId, room: &mut WriteWeight) -> bool {
+        let mut left = room.cost;
+        let weight = WriteScale::new(self, &Command::CloseSession { session }).advance(self, view, &mut left);
+        let fitting =
+            weight.filter(|weight| weight.cost <= room.cost && weight.memory_bytes <= room.memory_bytes);
+        *room = fitting.map(|weight| room.combine(weight, usize::saturating_sub)).unwrap_or_default();
+        fitting.is_some()
     }
 
     fn check_permissions(&self, view: &dyn View, proposal: &Proposal) -> Result<(), Rejection> {
