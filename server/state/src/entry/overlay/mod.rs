@@ -9,15 +9,16 @@
 //! 2. [`EntryOverlay::put`], [`EntryOverlay::delete`] change records;
 //! 3. [`EntryOverlay::record`] makes the event of that position, from which the history records follow.
 
+mod read;
+
 use crate::digest::DigestSum;
-use crate::entry::below::{RecordForm, StateBelow, VisitForm, merge};
+use crate::entry::below::StateBelow;
 use crate::entry::changed_records::{ChangedRecord, ChangedRecords};
 use crate::entry::counters::Counters;
 use crate::entry::record_value::{RecordSummary, RecordValue};
-use crate::keys::{self, Space, StoredSpan};
+use crate::keys::{self, StoredSpan};
 use crate::read_ahead::{READ_AHEAD_NAMES_MIN, ReadAheadView};
-use crate::record_head::RecordHead;
-use crate::view::{ClearedSpan, Mutation, View, VisitHead, history_records};
+use crate::view::{ClearedSpan, Mutation, View, history_records};
 use bytes::Bytes;
 use oarlock_types::event::SessionChange;
 use oarlock_types::event::{Cause, Event, EventKind, EventUsers, Keyspace, UserName};
@@ -450,64 +451,6 @@ impl<'v> EntryOverlay<'v> {
             mutations.push(Mutation { key, value, creates: matches!(old, RecordValue::Absent) });
         }
         EntryChanges { counters, events: self.events, acls: self.acls, sessions: self.sessions, mutations }
-    }
-}
-
-impl View for EntryOverlay<'_> {
-    fn get(&self, key: &[u8]) -> Option<Bytes> {
-        self.own_value(key).unwrap_or_else(|| self.below.get(key))
-    }
-
-    fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitForm<'_, Bytes>) {
-        self.scan_form(from, to, reverse, visit);
-    }
-
-    fn head(&self, key: &[u8]) -> Option<RecordHead> {
-        self.own_value(key).map_or_else(|| self.below.head(key), |value| value.map(RecordHead::from))
-    }
-
-    fn scan_heads(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitHead<'_>) {
-        self.scan_form(from, to, reverse, visit);
-    }
-}
-
-impl EntryOverlay<'_> {
-    /// Returns the value that the entry has given to a key; `None` if the state below has the value.
-    #[inline]
-    fn own_value(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        if keys::is_history(key) {
-            self.add_history_records();
-        }
-        let records = self.records.borrow();
-        match &records.changed.get(records.changed.find(key)?).new {
-            RecordValue::Absent => Some(None),
-            RecordValue::Whole(value) => Some(Some(value.clone())),
-            RecordValue::Stored(_) => None,
-        }
-    }
-
-    fn scan_form<R: RecordForm>(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitForm<'_, R>) {
-        if from >= to {
-            return;
-        }
-        if [Space::History, Space::Versions].into_iter().any(|past| keys::overlaps_space(from, to, past)) {
-            self.add_history_records();
-        }
-        // A visitor may call `get` while the records are borrowed, so they are sorted before.
-        if !self.records.borrow().changed.is_sorted() {
-            self.records.borrow_mut().changed.sort();
-        }
-        let records = self.records.borrow();
-        let changed = &records.changed;
-        let own = changed.range(from, to).filter_map(|(key, number)| match &changed.get(*number).new {
-            RecordValue::Stored(_) => None,
-            new => Some((key, new.whole())),
-        });
-        if reverse {
-            merge(&self.below, from, to, reverse, own.rev(), visit);
-        } else {
-            merge(&self.below, from, to, reverse, own, visit);
-        }
     }
 }
 
