@@ -258,11 +258,7 @@ rules! {
     an_unknown_limit_is_no_finding: 3, |c| member(c, 3).connections_max = 0 => [];
     clients_find_no_memory: 3, |c| member(c, 2).largest_client = Some(("jobs".into(), 1)) => ["memory-low n2"];
     a_lease_is_too_large: 3, |c| member(c, 2).oversized_session = Some(7) => ["memory-low n2"];
-    a_memory_limit_was_reduced: 3, |c| {
-        member(c, 1).memory_limit_bytes = 1 << 30;
-        member(c, 1).changed_memory_limit_bytes = Some(1 << 29);
-    } => ["memory-low n1"];
-    a_memory_limit_was_raised: 3, |c| member(c, 2).changed_memory_limit_bytes = Some(1 << 40)
+    a_memory_limit_has_changed: 3, |c| member(c, 2).changed_memory_limit_bytes = Some(1 << 40)
         => ["change-unfinished n2"];
     a_member_has_half_the_memory: 3, |c| (1..=3).for_each(|id| member(c, id).memory_limit_bytes = 256 << id)
         => ["memory-unequal n1"];

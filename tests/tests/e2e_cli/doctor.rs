@@ -171,7 +171,9 @@ async fn a_memory_limit_that_falls_below_the_plan_is_a_finding() {
     let pid = member.pid().expect("it runs").to_string();
     let resized = std::process::Command::new("prlimit").args(["--pid", &pid, "--data=2147483648"]).status();
     assert!(resized.expect("util-linux has prlimit").success());
-    let is_named = |result: &Value| findings(result).contains(&format!("memory-low {}", member.name()));
+    let is_named =
+        |result: &Value| findings(result).contains(&format!("change-unfinished {}", member.name()));
     let (_, result) = wait_for_doctor(&Oarlock::new(&cluster.endpoints()), &[], is_named).await;
     assert!(result.to_string().contains("but its limit is now 2"), "{result}");
+    assert!(result.to_string().contains("make the kernel kill it"), "{result}");
 }

@@ -7,45 +7,29 @@ use crate::facts::{ClusterFacts, ObservedMember};
 use crate::wording::size;
 
 pub(super) fn findings(facts: &ClusterFacts) -> Vec<Finding> {
-    facts.members.iter().flat_map(|member| of_member(facts, member)).flatten().collect()
+    let of_member = |member| [low(member), resized(member), unequal(facts, member)];
+    facts.members.iter().flat_map(of_member).flatten().collect()
 }
 
-fn of_member(facts: &ClusterFacts, member: &ObservedMember) -> [Option<Finding>; 3] {
-    [reduced(member).or_else(|| low(member)), raised(member), unequal(facts, member)]
-}
-
-fn reduced(member: &ObservedMember) -> Option<Finding> {
+/// Even a reduction is only advice, because a worse finding would keep `doctor --before-restart` from allowing the remedy.
+fn resized(member: &ObservedMember) -> Option<Finding> {
     let planned = member.facts()?.memory_limit_bytes;
-    let current = member.facts()?.changed_memory_limit_bytes.filter(|current| *current < planned)?;
-    Some(finding(
-        Code::MemoryLow,
-        &member.name,
-        format!(
-            "{} plans with {} of memory, but its limit is now {}.",
-            member.name,
-            size(planned),
-            size(current)
-        ),
-        "Its clients can make the kernel kill it.",
-        "Restart the member. If it has --memory-limit-bytes, lower that first.",
-    ))
-}
-
-fn raised(member: &ObservedMember) -> Option<Finding> {
-    let planned = member.facts()?.memory_limit_bytes;
-    let current = member.facts()?.changed_memory_limit_bytes.filter(|current| *current > planned)?;
-    Some(finding(
-        Code::ChangeUnfinished,
-        &member.name,
-        format!(
-            "{} may now use {} of memory, but still plans with {}.",
-            member.name,
-            size(current),
-            size(planned)
-        ),
-        "Its clients get none of the added memory.",
-        "Restart the member.",
-    ))
+    let current = member.facts()?.changed_memory_limit_bytes?;
+    let says = format!(
+        "{} plans with {} of memory, but its limit is now {}.",
+        member.name,
+        size(planned),
+        size(current)
+    );
+    let (follows, remedy) = if current < planned {
+        (
+            "Its clients can make the kernel kill it.",
+            "Restart the member. If it has --memory-limit-bytes, lower that first.",
+        )
+    } else {
+        ("Its clients get none of the added memory.", "Restart the member.")
+    };
+    Some(finding(Code::ChangeUnfinished, &member.name, says, follows, remedy))
 }
 
 fn low(member: &ObservedMember) -> Option<Finding> {
