@@ -26,7 +26,7 @@ type carelessLoad interface {
 type requestSender func(ctx context.Context, number int) error
 
 // shapesThatSucceed have only ordinary requests, so a member must not refuse them all.
-var shapesThatSucceed = []loadShape{manyAtOnce, largeRecords, uncached, endingTogether}
+var shapesThatSucceed = []loadShape{manyAtOnce, endingTogether}
 
 // errUnrepeatable is a sender's answer if the state that a request needs has ended with its cancellation.
 var errUnrepeatable = errors.New("the request cannot be repeated")

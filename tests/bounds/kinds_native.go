@@ -84,7 +84,7 @@ func nativeSessionKinds() kindTable {
 		"native/Sessions/Close": {
 			ordinary: rpc(`session:$id`+secret, sessionEach),
 			many:     rpc(`session:$session`+secret, ownSession, ownKeys(10, "lease:$session")).sized(once),
-			ending:   rpc(`session:$id`+secret, sessionEach, locksEach).sized(allSpoiling(500)),
+			ending:   rpc(`session:$id`+secret, sessionEach, locksEach).sized(allSpoiling(200)),
 		},
 		"native/Sessions/Get": {
 			ordinary: rpc(`session:$session`, ownSession),

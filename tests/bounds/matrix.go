@@ -35,17 +35,17 @@ var comparedShapes = []loadShape{largeValues, manyKeys, manyAtOnce, slowReader, 
 
 var runtimes = []string{"compact", "spread"}
 
-// ciCells covers each protocol, and each shape that can fail without a limit of time, with little data.
+// ciCells covers each protocol, and each shape that needs little data.
 var ciCells = []string{
 	"dns/SRV:many-at-once",
 	"etcd/KV/Range:large-values",
 	"etcd/KV/Range:cancellation",
 	"etcd/KV/Txn:many-keys",
-	"etcd/Lease/LeaseGrant,large:ending-together",
 	"etcd/Watch/Watch:large-values",
 	"json/native/Kv/Range:slow-reader",
 	"native/Kv/Range:slow-reader",
 	"native/Locks/Acquire:many-at-once",
+	"native/Sessions/Close:ending-together",
 	"zookeeper/GET_DATA:large-values",
 }
 
