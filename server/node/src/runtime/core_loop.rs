@@ -44,6 +44,7 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// Duration in seconds above which a round counts as slow.
@@ -105,6 +106,8 @@ pub(super) struct CoreLoop {
     logger: Logger,
     clock: Clock,
     busy_time: BusyTime,
+    /// The last attempt to save the memory of the other members has failed.
+    has_save_failed: Arc<AtomicBool>,
     tick_us: u64,
     next_tick_us: u64,
     round_began_us: u64,
@@ -137,6 +140,7 @@ impl CoreLoop {
             logger,
             clock: Clock::new(),
             busy_time: BusyTime::default(),
+            has_save_failed: Arc::default(),
             tick_us: tick.as_micros() as u64,
             next_tick_us: 0,
             round_began_us: 0,
@@ -393,9 +397,13 @@ impl CoreLoop {
     fn remember(&self, memory: PeerMemory, is_urgent: bool) {
         let file = self.targets.peer_events.memory.clone();
         let logger = self.logger.clone();
+        let has_save_failed = self.has_save_failed.clone();
         file.set(memory);
         let save = move || {
-            if let Err(error) = file.save() {
+            // The memory changes every second, so only the first of several failures is logged.
+            let result = file.save();
+            let had_failed = has_save_failed.swap(result.is_err(), Relaxed);
+            if !had_failed && let Err(error) = result {
                 warn!(logger, "cannot save what this member knows of the others"; "error" => %error);
             }
         };
