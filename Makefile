@@ -254,7 +254,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 
 NIGHTLY := check-clone check-packages year compat site console test-all test-long test-optimized conformance findings offline recovery planted \
   fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients \
-  soak-workers mistakes flipped-bits bounds places etcd-move "controls MINUTES=30"
+  soak-workers half-alive mistakes flipped-bits bounds places etcd-move "controls MINUTES=30"
 nightly-parts:
 	@printf '%s\n' $(NIGHTLY)
 
