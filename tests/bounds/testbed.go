@@ -152,7 +152,9 @@ func (b *testBed) addUsers() error {
 	}
 
 	for _, request := range append(calls, [2]string{"etcd/Auth/AuthEnable", ""}) {
-		if _, err := b.insist(rootUser, request[0], request[1]); err != nil {
+		// A new cluster refuses some of these until all members have connected, and its release level has risen.
+		err := b.eventually(setupTimeout, func(context.Context) error { return errorOf(b.insist(rootUser, request[0], request[1])) })
+		if err != nil {
 			return err
 		}
 	}
