@@ -154,6 +154,7 @@ impl JsonRoute {
         let call = schemas
             .call(self.api, self.path)
             .map_err(|error| (self.api.internal_error)(error.to_string()))?;
+        call.check_head(request.uri(), request.headers())?;
         let streams = (call.is_client_streaming(), call.is_server_streaming());
         let gate = JsonCall { route: self, call };
         let metadata = metadata(request.headers());

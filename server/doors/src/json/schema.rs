@@ -77,6 +77,15 @@ impl CallSchema {
         self.method.is_server_streaming()
     }
 
+    /// Checks the parts of an HTTP request before its body.
+    ///
+    /// # Errors
+    /// The query string or a header has a condition, which would be dropped.
+    pub(super) fn check_head(&self, uri: &http::Uri, headers: &http::HeaderMap) -> Result<(), Status> {
+        conditions::check_query(&self.method.input(), uri.query().unwrap_or_default())?;
+        conditions::check_headers(&self.method.input(), headers)
+    }
+
     /// Converts the first message of a text that may go on. Returns the encoded message and the length of its text.
     /// There is no message if the text ends before the message does.
     ///

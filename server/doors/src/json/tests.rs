@@ -171,6 +171,18 @@ async fn what_is_not_there_or_not_posted_or_too_large_is_refused() {
 }
 
 #[tokio::test]
+async fn a_condition_outside_of_the_body_does_not_reach_the_service() {
+    assert_eq!(ask("POST", "/v3/kv/put?prevExist=false", "{}").await.0, 400);
+    // This test has no services behind the paths.
+    assert_eq!(ask("POST", "/v3/kv/put?_=17", "{}").await.0, 501);
+
+    let request = http::Request::post("/v3/kv/put").header("If-Match", "7").body(Body::empty());
+    let router = routes(&[&API], &Routes::default(), 1024);
+    let response = tower::ServiceExt::oneshot(router, request.expect("proper")).await.expect("infallible");
+    assert_eq!(response.status(), 400);
+}
+
+#[tokio::test]
 async fn messages_come_one_by_one_and_a_broken_body_is_reported() {
     let watch = call("etcdserverpb.Watch", "Watch");
     let body = "{\"create_request\":{}} {\"cancel_request\":{}}\n{]";

@@ -1,13 +1,17 @@
 //! Refuses a request in JSON if its conversion would drop a condition, so that the write would happen without it.
 //!
 //! The conversion ignores unknown fields, unknown values of enumerations, the first of two equal fields, and text after
-//! the request. Released programs may rely on that, so only what is recognizably a condition is refused ([`names`]).
+//! the request. Released programs may rely on that, so only what is recognizably a condition is refused: by its
+//! name ([`names`]) or its content ([`shapes`]), in the body or before it ([`head`]).
 
+mod head;
 mod names;
+mod shapes;
 #[cfg(test)]
 mod tests;
 mod tree;
 
+pub(super) use head::{check_headers, check_query};
 use names::{ConditionKind, NameScope, RECORD_FIELDS, snake_case};
 use prost_reflect::{EnumDescriptor, EnumValueDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::Value;
@@ -79,7 +83,7 @@ fn check_message(message: &MessageDescriptor, node: &JsonNode, scope: NameScope)
         let Some(field) = message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name))
         else {
             if !(is_record && RECORD_FIELDS.contains(&snake_case(name).as_str())) {
-                check_ignored_field(name, value, scope)?;
+                check_unknown_field(name, value, scope)?;
             }
             continue;
         };
@@ -139,7 +143,18 @@ fn check_operand(compare: &MessageDescriptor, fields: &[(FieldDescriptor, &JsonN
     Ok(())
 }
 
-/// Checks that a field is no condition, and contains none.
+/// Checks a field that its message does not have, by its names and then by its content.
+fn check_unknown_field(name: &str, value: &JsonNode, scope: NameScope) -> ConditionCheck {
+    check_ignored_field(name, value, scope)?;
+    if scope >= NameScope::InWrite
+        && let Some(kind) = shapes::find_condition(value)
+    {
+        return Err(DroppedCondition::new(DropReason::Misplaced(kind)).in_field(name));
+    }
+    Ok(())
+}
+
+/// Checks that neither a field nor any field within it has the name of a condition.
 fn check_ignored_field(name: &str, value: &JsonNode, scope: NameScope) -> ConditionCheck {
     if let Some(kind) = ConditionKind::named(name, scope)
         && kind.is_set_by(value)

@@ -1,6 +1,7 @@
 //! Names under which people send conditions, and where each API takes them.
 //!
-//! The names are those of both schemas, of the client libraries, and of etcd 2 and similar stores.
+//! The names are those of both schemas, of the client libraries, and of etcd 2 and similar stores. In a write, other
+//! names count by their words.
 
 use super::tree::JsonNode;
 use prost_reflect::MessageDescriptor;
@@ -20,9 +21,12 @@ const NAMES: &[(NameScope, ConditionKind, &[&str])] = {
         (Anywhere, Absence, &["if_absent", "if_not_exists", "if_not_exist", "if_missing"]),
         (InWrite, Absence, &["nx", "create_only"]),
         (Anywhere, Comparison, &["compare", "compares", "prev_exist", "prev_value", "prev_index"]),
-        (InWrite, Comparison, &["when", "if", "if_*", "only_if", "unless", "cas", "comparisons"]),
+        (
+            InWrite,
+            Comparison,
+            &["when", "if", "if_*", "only_if", "unless", "cas", "cmp", "expect", "expected"],
+        ),
         (InWrite, Comparison, &["condition", "conditions", "precondition", "preconditions"]),
-        (InKeyWrite, Comparison, &["expected_value", "expected_version", "expected_revision"]),
         (InKeyWrite, Comparison, &RECORD_FIELDS),
         (InKeyWrite, Branch, &["txn", "then", "otherwise", "else", "success", "failure"]),
         (InKeyWrite, Owner, &["lease", "owner"]),
@@ -30,6 +34,14 @@ const NAMES: &[(NameScope, ConditionKind, &[&str])] = {
         (InWrite, Repetition, &["idempotency", "idempotency_key", "not_after_ms"]),
     ]
 };
+
+/// Words that demand something of one of the [`STATE_WORDS`] in the same name, as in `expected_version`.
+const DEMAND_WORDS: &[&str] = &["must", "not", "expect", "expected", "assert", "check", "match"];
+/// Words for the state of a key.
+const STATE_WORDS: &[&str] =
+    &["value", "version", "revision", "rev", "index", "owner", "lease", "exist", "exists", "absent"];
+/// Words that make a `token` or an `epoch` in the same name a fencing token, unlike that in `trace_token`.
+const HOLD_WORDS: &[&str] = &["lock", "mutex", "semaphore", "election", "leader", "shard"];
 
 /// Part of a request in which a field stands. Each scope lies within those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,7 +100,31 @@ impl ConditionKind {
             None => name == *pattern,
         };
         let found = NAMES.iter().find(|(widest, _, names)| *widest <= scope && names.iter().any(is_match));
-        found.map(|(_, kind, _)| *kind)
+        match found {
+            Some((_, kind, _)) => Some(*kind),
+            None if scope >= NameScope::InWrite => Self::from_words(&name),
+            None => None,
+        }
+    }
+
+    /// Returns the condition that the words of a name in snake case describe.
+    fn from_words(name: &str) -> Option<Self> {
+        let words = || name.split(|letter: char| !letter.is_ascii_alphanumeric());
+        let has = |wanted: &[&str]| words().any(|word| wanted.contains(&word));
+        let resembles = |wanted: &str| words().any(|word| is_within_one_typo(word, wanted));
+
+        let is_guard = resembles("guard") || resembles("guards") || has(&["fence", "fences", "fencing"]);
+        if is_guard || (has(&["token", "tokens", "epoch"]) && has(HOLD_WORDS)) {
+            return Some(Self::Token);
+        }
+
+        let is_demand = has(&["if", "unless"]) || (has(DEMAND_WORDS) && has(STATE_WORDS));
+        let is_absence =
+            has(&["absent", "missing"]) || (has(&["not", "unless"]) && has(&["exist", "exists"]));
+        if (is_demand && is_absence) || is_within_one_typo(name, "if_absent") {
+            return Some(Self::Absence);
+        }
+        (is_demand || resembles("compare") || has(&["comparison", "comparisons"])).then_some(Self::Comparison)
     }
 
     /// Returns whether the value asks for anything. `"lease": 0` does not, but `"version": 0` does.
@@ -163,6 +199,26 @@ fn own_token(request: &MessageDescriptor) -> Option<String> {
         let token = kind.as_message()?.fields().find(|inner| ["token", "epoch"].contains(&inner.name()))?;
         Some(format!("{}.{}", field.name(), token.name()))
     })
+}
+
+/// Returns true if two words differ at most by one added, missing or wrong letter, or by two swapped neighbours.
+fn is_within_one_typo(one: &str, other: &str) -> bool {
+    let (mut one, mut other) = (one.as_bytes(), other.as_bytes());
+    while let ([first, rest @ ..], [other_first, other_rest @ ..]) = (one, other)
+        && first == other_first
+    {
+        (one, other) = (rest, other_rest);
+    }
+    while let ([rest @ .., last], [other_rest @ .., other_last]) = (one, other)
+        && last == other_last
+    {
+        (one, other) = (rest, other_rest);
+    }
+    match (one, other) {
+        ([] | [_], [] | [_]) => true,
+        ([first, second], swapped) => swapped == [*second, *first],
+        _ => false,
+    }
 }
 
 /// Converts `ifAbsent`, `If-Absent` and `IF_ABSENT` to `if_absent`.

@@ -1,6 +1,6 @@
 //! Tests that put conditions into every message of every request that JSON offers.
 
-use super::{check_request, check_trailing_text};
+use super::{check_headers, check_query, check_request, check_trailing_text};
 use crate::etcd::gateway::API;
 use crate::native::gateway::{APPLICATION_API, SITES_API};
 use crate::test_schemas::{SCHEMAS, message, message_at, message_paths};
@@ -107,6 +107,12 @@ fn every_message_accepts_its_own_fields_and_harmless_ones() {
             let mut fields = json!({
                 "comment": "guards",
                 "iface": 1,
+                "trace_token": "7",
+                "expected_latency_ms": 5,
+                "company": "c",
+                "labels": [{ "key": "a", "value": "lock:b" }, { "key": "a", "op": "put", "version": "1.2" }],
+                "login": { "key": "a", "token": "secret" },
+                "last_read": { "key": "YQ==", "create_revision": 2, "mod_revision": 3, "version": 2 },
                 "trace": { "version": 2, "token": "t", "when": [{ "owner": "me" }] },
                 "fencing_token": null,
                 "compares": [],
@@ -172,4 +178,80 @@ fn a_condition_after_the_end_of_the_request_is_refused() {
     let put = message(NATIVE_PUT);
     check_trailing_text(&put, br#", "options": {"guards": [{"token": 7}]}}"#).expect_err("a guard");
     check_trailing_text(&put, b"} when\n").expect("no field");
+}
+
+#[test]
+fn a_condition_is_recognized_by_the_words_in_its_name() {
+    for (names, advice) in [
+        (&["lock_token", "leaderEpoch", "fences", "fencing", "gaurds", "gard"][..], "`options.guards`"),
+        (&["only_if_absent", "must_not_exist", "unless_exists", "ifabsent"], "`if_absent`"),
+        (&["expect", "expected_version", "mustExist", "put_if_equal", "cmp", "comapre"], "`txn.compare`"),
+    ] {
+        for name in names {
+            assert_never_dropped(&message(NATIVE_TXN), name, advice);
+        }
+    }
+}
+
+#[test]
+fn a_condition_is_recognized_by_its_content() {
+    let request = message(NATIVE_TXN);
+    for (value, advice) in [
+        (json!({ "lock": "eA==", "token": 33 }), "`options.guards`"),
+        (json!({ "all": [{ "nodePath": "eA==", "token": "33" }] }), "`options.guards`"),
+        (json!("election:x=33"), "`options.guards`"),
+        (json!([{ "range": { "start": "YQ==" }, "version": 0 }]), "`txn.compare`"),
+        (json!([{ "range": { "start": "YQ==" }, "value": "Yg==" }]), "`txn.compare`"),
+        (json!([{ "key": "YQ==", "target": "VALUE", "value": "Yg==" }]), "`txn.compare`"),
+        (json!({ "key": "YQ==", "modRevision": "7" }), "`txn.compare`"),
+    ] {
+        for path in message_paths(&request) {
+            let refusal = refusal(&request, &nest(&path, json!({ "checks": value })));
+            assert!(refusal.contains("checks` would") && refusal.contains(advice), "{value}: {refusal}");
+        }
+    }
+}
+
+#[test]
+fn a_query_string_may_have_anything_but_a_condition() {
+    for (request, query, advice) in [
+        (NATIVE_PUT, "guard=lock:x=3", "`options.guards`"),
+        (NATIVE_PUT, "guard=", "`options.guards`"),
+        (NATIVE_PUT, "a=1&g=lock%3Ax%3D3", "`options.guards`"),
+        (NATIVE_PUT, "options.guards%5B0%5D.token=3", "`options.guards`"),
+        (NATIVE_PUT, "if_absent=true", "`if_absent`"),
+        (NATIVE_PUT, "if_absent", "`if_absent`"),
+        (NATIVE_PUT, "if_revision=0", "`txn.compare`"),
+        ("oarlock.v1.ReleaseRequest", "token=7-9-0f", "`holds.token`"),
+        (ETCD_PUT, "prevExist=false", "`compare`"),
+    ] {
+        let refusal = check_query(&message(request), query).expect_err(query);
+        assert!(refusal.message().contains(advice), "{query}: {refusal}");
+    }
+    for request in requests() {
+        let query = "_=17&v=2&api-version=3&trace_id=%ff&token=secret&if_absent=false&&pretty";
+        check_query(&request, query).expect(request.name());
+    }
+}
+
+#[test]
+fn headers_may_have_anything_but_a_condition() {
+    let check = |request: &str, name: &'static str, value: &'static str| {
+        let header = (http::HeaderName::from_static(name), http::HeaderValue::from_static(value));
+        check_headers(&message(request), &[header].into_iter().collect())
+    };
+    for (name, value, advice) in [
+        ("if-none-match", "*", "`if_absent`"),
+        ("if-none-match", "7", "`txn.compare`"),
+        ("if-match", "7", "`txn.compare`"),
+        ("x-fencing-token", "7", "`options.guards`"),
+        ("grpc-metadata-oarlock-guard", "lock:x=3", "`options.guards`"),
+    ] {
+        let refusal = check(NATIVE_PUT, name, value).expect_err(name);
+        assert!(refusal.message().contains(advice), "{name}: {refusal}");
+    }
+    for name in ["expect", "if-modified-since", "x-token", "grpc-metadata-oarlock-idempotency-key"] {
+        check(ETCD_PUT, name, "7").expect(name);
+    }
+    check("oarlock.v1.RangeRequest", "if-none-match", "7").expect("a read");
 }
