@@ -2,6 +2,9 @@
 
 use crate::facts::{ClusterFacts, MemberFacts, ObservedMember};
 
+/// Time of a sync from which a disk hangs. Its member may still apply writes, but no longer helps to commit them.
+const HANGING_SYNC_US: u64 = 5_000_000;
+
 impl ClusterFacts {
     /// The members that have sent their facts.
     pub fn reporting(&self) -> impl Iterator<Item = (&ObservedMember, &MemberFacts)> {
@@ -68,11 +71,13 @@ impl ClusterFacts {
         })
     }
 
-    /// Returns true if a member runs, and nothing shows that it stops, or lacks the leader or the cluster's data.
+    /// Returns true if a member runs, and nothing shows that it stops, that its disk hangs, or that it lacks the leader
+    /// or the cluster's data.
     pub(crate) fn agrees(&self, member: &ObservedMember) -> bool {
         let leader = self.leader().map(|leader| leader.id);
         self.is_running(member)
             && member.facts().is_none_or(|facts| Some(facts.leader) == leader && !facts.is_stopping)
+            && member.facts().and_then(|facts| facts.sync_us).is_none_or(|sync_us| sync_us < HANGING_SYNC_US)
             && !self.is_behind(member)
             && !self.damage_alarms.contains(&member.id)
     }

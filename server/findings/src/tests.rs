@@ -357,6 +357,15 @@ fn headlines_count_the_voters() {
 }
 
 #[test]
+fn a_member_counts_with_a_slow_disk_but_not_with_one_that_hangs() {
+    let slow = after(3, |c| member(c, 2).sync_us = Some(2_000_000));
+    assert_eq!(slow.headline, "3 of 3 members agree; one may fail.");
+    let hanging = after(3, |c| member(c, 2).sync_us = Some(20_000_000));
+    assert_eq!(hanging.headline, "2 of 3 members agree; none may fail.");
+    assert_eq!(names(&hanging.findings), ["majority-at-risk n2", "slow-disk n2"]);
+}
+
+#[test]
 fn an_older_release_is_unchecked_and_not_silent() {
     let diagnosis = after(3, |c| c.members[0].answer = MemberAnswer::OlderRelease);
     assert_eq!((diagnosis.worst(), &*diagnosis.headline), (None, "3 of 3 members agree; one may fail."));
