@@ -6,7 +6,7 @@ use oarlock_types::command::{Alarm, AlarmKind, ClusterMember, InvitationOp, NewI
 use oarlock_types::site::SiteId;
 use oarlock_types::{Command, MemberId, Rejection};
 
-fn members(result: Option<crate::request::RequestResult>) -> (u64, Vec<ClusterMember>) {
+pub(super) fn members(result: Option<crate::request::RequestResult>) -> (u64, Vec<ClusterMember>) {
     match result {
         Some(Ok(MemberReply::Members { added, members })) => (added.get(), members),
         other => panic!("unexpected {other:?}"),

@@ -1,11 +1,12 @@
 //! Tests of the rule by which a member that is behind sends its clients away. The simulator has the long faults.
 
+use super::admin::members;
 use super::cluster::{SimulatedCluster, put, put_all, range};
 use crate::handle::MemberFreshness::{self, Behind, Current, CutOff, Leaderless};
 use crate::io::CoreInput;
-use crate::request::{Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
+use crate::request::{AdminRequest, Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
 use oarlock_types::command::{KeyRange, KvOp, KvTxn};
-use oarlock_types::{Caller, Command, ReleaseLevel, SessionId};
+use oarlock_types::{Caller, Command, ReleaseLevel, SessionId, SiteId};
 
 /// Three members at the highest release level, and a session.
 fn cluster() -> (SimulatedCluster, SessionId) {
@@ -90,6 +91,31 @@ fn a_member_with_a_broken_link_knows_whether_the_cluster_goes_on() {
         cluster.cut.clear();
         cluster.run_ms(700);
         assert_eq!(freshness(&cluster), [Current; 3], "{links:?}");
+    }
+}
+
+#[test]
+fn a_learner_is_not_behind_when_the_majority_is_gone() {
+    for dead in [[3, 4, 5], [1, 2, 3]] {
+        let mut cluster = SimulatedCluster::new(5);
+        cluster.run_ms(1_000);
+        let (peer_urls, name) = (vec!["http://10.0.0.9:2380".to_owned()], String::new());
+        let add = AdminRequest::AddMember { peer_urls, name, stay_learner: true, site: SiteId(0) };
+        let (learner, _) = members(cluster.call(1, MemberRequest::Admin(add)));
+        cluster.start_joiner(learner);
+        cluster.run_ms(2_000);
+        assert_eq!(freshness(&cluster), [Current; 6]);
+
+        cluster.nodes.retain(|id, _| !dead.contains(id));
+        for tick in 0..100 {
+            // The former leader refuses to confirm these reads, so the learner keeps hearing from it.
+            let consistency = Consistency::Linearizable;
+            cluster.ask(learner, 1, MemberRequest::Read { query: range("a"), consistency, timeout_ms: 0 });
+            cluster.tick();
+            let found = freshness(&cluster);
+            assert!(!found.contains(&Behind), "{found:?} at tick {tick} without {dead:?}");
+        }
+        assert_eq!(freshness(&cluster), [CutOff; 3]);
     }
 }
 

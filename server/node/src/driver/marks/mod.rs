@@ -264,9 +264,13 @@ impl RaftDriver {
             return if is_leaderless { MemberFreshness::Leaderless } else { MemberFreshness::Current };
         }
 
+        // A learner keeps a leader that has stepped down, and goes on hearing its refusals.
+        let leader = self.leader_term.leader;
+        let has_stepped_down = self.is_recent(self.marks.without_leader.get(&leader).copied());
+
         // An installation drops the leader's messages, but the snapshot itself shows that the others went on.
         let is_leader_alive = self.is_installing()
-            || self.hears_leader(now)
+            || (self.hears_leader(now) && !has_stepped_down)
             || self.is_recent(self.marks.marked_us)
             || self.is_recent(self.marks.vouched_us);
         if !is_leader_alive {
