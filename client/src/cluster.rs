@@ -191,10 +191,21 @@ impl Client {
         Ok(self.call(true, |connection| rpc::maintenance::list_quotas(connection, request)).await?.quotas)
     }
 
-    /// Downloads the endpoint's complete state as one file with a checksum, in chunks.
+    /// Downloads the endpoint's complete state as one file with a checksum, in chunks. If the member's disk is full,
+    /// the other endpoints are asked, once each.
     pub async fn snapshot(&self) -> Result<impl Stream<Item = Result<v1::SnapshotChunk>>> {
         use futures::StreamExt;
-        let stream = self.call(true, |connection| rpc::snapshot(connection, v1::SnapshotRequest {})).await?;
+        let endpoints = &self.inner.endpoints;
+        let mut untried = if self.inner.options.retries { endpoints.urls().len() - 1 } else { 0 };
+        let stream = loop {
+            match self.call(true, |connection| rpc::snapshot(connection, v1::SnapshotRequest {})).await {
+                Err(error) if error.code() == Some(v1::ErrorCode::NoSpace) && untried > 0 => {
+                    untried -= 1;
+                    endpoints.note_failure(&endpoints.current_url());
+                }
+                opened => break opened?,
+            }
+        };
         Ok(stream.map(|chunk| chunk.map_err(|status| Error::from_status(&status))))
     }
 

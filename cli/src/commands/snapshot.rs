@@ -154,8 +154,10 @@ async fn save_to_stdout(common: &CommonArgs) -> Result<(), CommandError> {
 
 /// Turns an error into a warning if another endpoint may succeed.
 fn allow_next_endpoint(error: CommandError, untried: &slice::Iter<'_, String>) -> Result<(), CommandError> {
+    let is_members_fault =
+        |error: &oarlock_client::Error| error.is_passing() || error.code() == Some(wire::ErrorCode::NoSpace);
     match error {
-        CommandError::Client(error) if error.is_passing() && untried.len() > 0 => {
+        CommandError::Client(error) if is_members_fault(&error) && untried.len() > 0 => {
             eprintln!("warning: trying the next endpoint after this error: {error}");
             Ok(())
         }

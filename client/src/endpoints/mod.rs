@@ -308,7 +308,7 @@ impl Endpoints {
     }
 
     /// Records that a connection to an endpoint failed. For some time, other endpoints are preferred.
-    fn note_failure(&self, url: &str) {
+    pub(crate) fn note_failure(&self, url: &str) {
         let mut list = self.lock();
         if list.urls[list.at] == url {
             list.move_on();

@@ -145,7 +145,9 @@ async fn locks_outlast_disks_that_another_program_fills() {
     }
     let mut maintenance = MaintenanceClient::new(cluster.members[0].channel().await.expect("it serves"));
     let refused = maintenance.snapshot(SnapshotRequest {}).await.expect_err("a backup needs a flush");
-    assert!(refused.message().contains("No space left"), "{refused:?}");
+    assert_eq!(refused.code(), tonic::Code::ResourceExhausted, "{refused:?}");
+    let refused = Oarlock::new(&cluster.endpoints()).run(&["snapshot", "save", "-"]).err;
+    assert_eq!(refused.matches("a backup needs free space").count(), 3, "{refused}");
 
     let seconds =
         std::env::var("OARLOCK_FULL_DISK_SECONDS").map_or(0, |text| text.parse().expect("a number"));
@@ -176,6 +178,28 @@ async fn locks_outlast_disks_that_another_program_fills() {
     hold.token().expect("it is still held");
     hold.release().await.expect("it is still held");
     assert_recovers(&mut cluster, &disks).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs user namespaces"]
+async fn one_full_disk_fails_neither_writes_nor_backups() {
+    if !has_mounts() {
+        return;
+    }
+    let (cluster, disks) = start_on_disks(&[DEFAULT_ELECTIONS]).await;
+    let full = &cluster.members[0];
+    disks[0].fill_until(full, FLUSH_POSTPONED).await;
+    Oarlock::new(&cluster.endpoints()[..1]).json(&["put", "/new", "1"]);
+
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("backup");
+    disks[0].fill(0);
+    let saved = Oarlock::new(&cluster.endpoints()).run(&["snapshot", "save", &file.to_string_lossy()]);
+    assert!(file.exists() && saved.err.contains("a backup needs free space"), "{}", saved.err);
+
+    // This client begins at the full member, and discovers the others.
+    let client = Client::connect(&cluster.endpoints()[..1]).await.expect("it serves");
+    assert!(client.snapshot().await.is_ok());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

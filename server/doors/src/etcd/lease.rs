@@ -171,7 +171,8 @@ pub async fn grant(door: &EtcdDoor, client: &EtcdCaller, id: i64, ttl: i64) -> R
 /// them to free space.
 async fn check_room(door: &EtcdDoor, client: &EtcdCaller) -> Result<(), Status> {
     let is_short = |node: &MemberStatus| {
-        node.is_full || node.conditions.alarms.iter().any(|alarm| alarm.kind == AlarmKind::NoSpace)
+        node.is_full && !node.space.writes_despite_full_disk
+            || node.conditions.alarms.iter().any(|alarm| alarm.kind == AlarmKind::NoSpace)
     };
     // The status at hand may be old, so the member is asked for the current one before a client is refused.
     if is_short(&door.handle().status_now()) && is_short(&door.member_status(client).await?) {

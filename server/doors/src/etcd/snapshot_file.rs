@@ -73,6 +73,9 @@ fn unreadable(error: &io::Error) -> Status {
     if error.kind() == io::ErrorKind::ResourceBusy {
         return Status::unavailable(format!("etcdserver: {error}"));
     }
+    if error.kind() == io::ErrorKind::StorageFull {
+        return Status::resource_exhausted(format!("etcdserver: {error}"));
+    }
     Status::internal(format!("etcdserver: the state could not be read: {error}"))
 }
 

@@ -264,7 +264,11 @@ mod tests {
             (Refusal::Unknown { after_ms: 5 }, Code::DeadlineExceeded, Unknown),
             (Refusal::TimedOut { after_ms: 5 }, Code::DeadlineExceeded, NotProposed),
             (Refusal::ShuttingDown, Code::Unavailable, NotProposed),
-            (Refusal::NoSpace { left_mib: 1, reserve_mib: 2 }, Code::ResourceExhausted, NotProposed),
+            (
+                Refusal::NoSpace { member: "n1".into(), left_mib: 1, reserve_mib: 2 },
+                Code::ResourceExhausted,
+                NotProposed,
+            ),
             (Refusal::Lagging { resume: Revision(8) }, Code::Aborted, NotProposed),
             (Refusal::TooEarly { what: "it", blockers: Vec::new() }, Code::Unimplemented, NotProposed),
             (Refusal::Invalid { what: "odd".into() }, Code::InvalidArgument, NotProposed),

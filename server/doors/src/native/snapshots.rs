@@ -4,7 +4,7 @@ use super::errors::{self, status};
 use crate::port::snapshots::{self, Messages, SnapshotSource};
 use bytes::Bytes;
 use oarlock_node::request::Refusal;
-use oarlock_proto::v1::{SnapshotChunk, SnapshotInfo};
+use oarlock_proto::v1::{self, SnapshotChunk, SnapshotInfo};
 use std::io;
 use std::sync::Arc;
 use tonic::Status;
@@ -50,6 +50,14 @@ fn unreadable(error: &io::Error) -> Status {
     }
     if error.kind() == io::ErrorKind::ResourceBusy {
         return errors::unavailable(&error.to_string());
+    }
+    if error.kind() == io::ErrorKind::StorageFull {
+        return status(v1::Error {
+            code: v1::ErrorCode::NoSpace.into(),
+            certainty: v1::Certainty::NotProposed.into(),
+            message: error.to_string(),
+            ..v1::Error::default()
+        });
     }
     status(errors::internal(format!("the snapshot could not be read: {error}")))
 }

@@ -8,6 +8,7 @@ use super::RaftDriver;
 use super::space_reports::SpaceReports;
 use crate::io::{CoreOutput, Now};
 use crate::messages::ToApplier;
+use crate::request::Refusal;
 use crate::storage::LogRoom;
 use oarlock_types::lock::LockOp;
 use oarlock_types::{Command, MemberId};
@@ -94,6 +95,39 @@ impl RaftDriver {
             && self.state_bytes <= self.options.quota_bytes
             && self.replica.log_room() == LogRoom::Ample
             && self.disk_space.written_while_full < self.options.space_hard_bytes / RESERVE_PER_LOCK_BYTE
+    }
+
+    /// Returns true if this member accepts all writes although its disk is full, because the majority has room. It must
+    /// store the writes of the other members anyway, so a refusal would save no space.
+    ///
+    /// Without room in its log, it could not apply a write, and so would never learn the outcome.
+    pub(super) fn may_write_despite_full_disk(&self) -> bool {
+        self.disk_space.reports.is_minority_confirmed
+            && self.state_bytes <= self.options.quota_bytes
+            && !self.is_log_exhausted()
+    }
+
+    /// Returns the refusal of a write for which this member's disk has no space.
+    pub(super) fn full_disk_refusal(&self) -> Refusal {
+        let own = self.cluster.members.iter().find(|member| member.node == self.options.node);
+        let member = own.map_or_else(|| self.options.node.to_string(), |own| own.name.clone());
+        let left_mib = self.disk_left_now() >> 20;
+
+        // Clients try another member after this refusal, but not after `NoSpace`.
+        if self.is_in_full_minority() {
+            let reason = format!("member {member}'s disk has {left_mib} MiB left; try another member");
+            return Refusal::NotProposed { reason };
+        }
+        Refusal::NoSpace { member, left_mib, reserve_mib: self.options.space_hard_bytes.div_ceil(1 << 20) }
+    }
+
+    /// Refuses the writes that were accepted before the log ran out of room, and would wait for their whole timeout.
+    pub(super) fn refuse_writes_if_log_is_exhausted(&mut self) {
+        if self.is_log_exhausted() {
+            let refusal = self.full_disk_refusal();
+            let refused = self.writes.refuse_unproposed(&refusal);
+            self.refuse(refused);
+        }
     }
 
     /// Returns false if this leader's own commands pile up for lack of space. The applier repeats those that matter.

@@ -314,9 +314,11 @@ impl RaftDriver {
         if !self.is_full() {
             return Err(Refusal::MajorityFull);
         }
+        if self.may_write_despite_full_disk() {
+            return Ok(());
+        }
         if self.lacks_disk_space() {
-            let reserve_mib = self.options.space_hard_bytes.div_ceil(1 << 20);
-            return Err(Refusal::NoSpace { left_mib: self.disk_left_now() >> 20, reserve_mib });
+            return Err(self.full_disk_refusal());
         }
         Err(Refusal::OverQuota {
             used_mib: self.state_bytes.div_ceil(1 << 20),

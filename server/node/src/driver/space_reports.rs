@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 const REPEAT_US: u64 = 1_000_000;
 /// Microseconds for which a report is valid.
 const VALID_US: u64 = 5 * REPEAT_US;
+/// Microseconds within which members whose disks fill up together have all measured and reported that.
+const ALL_REPORTED_US: u64 = 3 * REPEAT_US;
 /// Microseconds for which the status shows an early compaction.
 const EARLY_SHOWN_US: u64 = 3_600_000_000;
 
@@ -28,6 +30,10 @@ pub(super) struct SpaceReports {
     compacted_early: Option<(SpaceUse, u64)>,
     /// At the last tick, this member had room, and a majority of the voters had none.
     pub(super) is_majority_full: bool,
+    /// Time since which this member has been full, while a majority of the voters has had room.
+    minority_since_us: Option<u64>,
+    /// At the last tick, that had lasted for [`ALL_REPORTED_US`].
+    pub(super) is_minority_confirmed: bool,
 }
 
 impl SpaceReports {
@@ -72,6 +78,19 @@ impl RaftDriver {
 
         let full = self.voters_space().filter(|report| report.is_full).count();
         self.disk_space.reports.is_majority_full = !own.is_full && full > self.voters_space().count() / 2;
+
+        let is_minority = self.is_in_full_minority();
+        let reports = &mut self.disk_space.reports;
+        reports.minority_since_us = is_minority.then(|| reports.minority_since_us.unwrap_or(now.mono_us));
+        reports.is_minority_confirmed =
+            reports.minority_since_us.is_some_and(|since_us| now.mono_us >= since_us + ALL_REPORTED_US);
+    }
+
+    /// Returns true if this member is full, and a majority of the voters has not reported the same.
+    pub(super) fn is_in_full_minority(&self) -> bool {
+        let others_with_room =
+            self.voters_by_fullness().filter(|(is_full, voter)| !is_full && *voter != self.options.node);
+        self.own_space_report().is_full && others_with_room.count() > self.voters_space().count() / 2
     }
 
     fn own_space_report(&self) -> SpaceReport {
@@ -106,7 +125,12 @@ impl RaftDriver {
     /// Returns the driver's part of the status.
     pub(super) fn space_status(&self) -> SpaceStatus {
         let compacted_early = self.disk_space.reports.compacted_early.map(|(shortage, _)| shortage);
-        SpaceStatus { shortage: self.majority_shortage(), compacted_early, ..SpaceStatus::default() }
+        SpaceStatus {
+            shortage: self.majority_shortage(),
+            compacted_early,
+            writes_despite_full_disk: self.may_write_despite_full_disk(),
+            ..SpaceStatus::default()
+        }
     }
 
     fn majority_shortage(&self) -> Option<SpaceUse> {

@@ -22,6 +22,7 @@ impl RaftDriver {
         self.exchange_space_reports(now);
         self.note_commit_index(now);
         self.hand_over_for_shutdown(now);
+        self.refuse_writes_if_log_is_exhausted();
         self.expire_requests(now);
         if self.leads() {
             // Sessions expire only while a quorum responds, so the leader requests a confirmation at every tick.

@@ -104,9 +104,11 @@ pub enum Refusal {
     },
     /// Free disk space is below the hard limit, or the log has no room.
     #[error(
-        "the member's disk has {left_mib} MiB left, and --reserve-disk-bytes keeps {reserve_mib} MiB free; delete keys and compact, add space, or lower that limit. Nothing was done"
+        "member {member}'s disk has {left_mib} MiB left, and --reserve-disk-bytes keeps {reserve_mib} MiB free; delete keys and compact, add space, or lower that limit. Nothing was done"
     )]
     NoSpace {
+        /// Name of the member.
+        member: String,
         /// MiB left, rounded down.
         left_mib: u64,
         /// MiB that are kept free, rounded up.

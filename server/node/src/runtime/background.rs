@@ -79,7 +79,20 @@ pub(super) struct BackgroundQueue {
 type SnapshotCallers = Arc<Mutex<Option<Vec<Sender<SnapshotResult>>>>>;
 
 /// Metadata, revision and time of a new snapshot, or the reason why it could not be created.
-type SnapshotResult = Result<(StateMeta, Revision, u64), String>;
+type SnapshotResult = Result<(StateMeta, Revision, u64), SnapshotFailure>;
+
+/// Reason why a snapshot could not be created.
+#[derive(Clone)]
+enum SnapshotFailure {
+    DiskFull,
+    Other(String),
+}
+
+impl From<&StorageError> for SnapshotFailure {
+    fn from(error: &StorageError) -> Self {
+        if error.is_full() { Self::DiskFull } else { Self::Other(error.to_string()) }
+    }
+}
 
 /// Limit on the waiting jobs. The core requests one flush, checkpoint or installation at a time, and one snapshot per
 /// member, so the limit is never reached. If it were, the core would have to wait.
@@ -182,7 +195,7 @@ impl BackgroundWorker {
             warn!(self.logger, "the disk is full, and the state is written later"; "error" => %error);
         }
         // A snapshot would wait for this job.
-        self.answer_snapshot_callers(&Err(error.to_string()));
+        self.answer_snapshot_callers(&Err(SnapshotFailure::DiskFull));
     }
 
     fn answer_snapshot_callers(&self, result: &SnapshotResult) {
@@ -254,7 +267,7 @@ impl BackgroundWorker {
     fn checkpoint(&self) -> CoreInput {
         let begun = Instant::now();
         let taken = catch_damage(|| self.stores.checkpoint()).and_then(|taken| taken);
-        self.answer_snapshot_callers(&taken.as_ref().map(Clone::clone).map_err(ToString::to_string));
+        self.answer_snapshot_callers(&taken.as_ref().map(Clone::clone).map_err(SnapshotFailure::from));
         match taken {
             Ok((meta, ..)) => {
                 info!(self.logger, "took a snapshot"; "index" => meta.index,
@@ -289,10 +302,14 @@ impl Backup {
     /// the time of its last write in milliseconds since 1970.
     ///
     /// # Errors
-    /// The disk failed, or the member is stopping. A damaged table gives [`io::ErrorKind::InvalidData`].
+    /// The disk failed, or the member is stopping. A damaged table gives [`io::ErrorKind::InvalidData`], and a full
+    /// disk [`io::ErrorKind::StorageFull`].
     pub fn take(&self) -> io::Result<(SnapshotReader, Revision, u64)> {
         if self.stores.base.alarm().is_confirmed() {
             return Err(io::Error::new(io::ErrorKind::InvalidData, TABLE_DAMAGED));
+        }
+        if self.background.waits_for_space() {
+            return Err(self.disk_full());
         }
 
         let applied =
@@ -330,7 +347,18 @@ impl Backup {
         let taken = receiver.recv_timeout(BACKUP_TIME);
         let taken = taken
             .map_err(|_| io::Error::other("no snapshot was taken in time, or the member is stopping"))?;
-        taken.map_err(io::Error::other)
+        taken.map_err(|failure| match failure {
+            SnapshotFailure::DiskFull => self.disk_full(),
+            SnapshotFailure::Other(reason) => io::Error::other(reason),
+        })
+    }
+
+    fn disk_full(&self) -> io::Error {
+        let name = &self.handle.local_member().name;
+        let message = format!(
+            "member {name}'s disk is full, and a backup needs free space; add space, or use another member"
+        );
+        io::Error::new(io::ErrorKind::StorageFull, message)
     }
 }
 

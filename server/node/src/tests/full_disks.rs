@@ -2,7 +2,7 @@
 
 use super::cluster::{SimulatedCluster, put, put_all, refusal};
 use crate::io::CoreInput;
-use crate::request::{MemberReply, MemberRequest, MemberStatus, Refusal, RequestResult};
+use crate::request::{MemberReply, MemberRequest, MemberStatus, Refusal, RequestResult, WriteRequest};
 use oarlock_types::lock::{Acquire, LockClaim, LockKind, LockMode, LockOp, LockSpec};
 use oarlock_types::{Command, SessionId};
 
@@ -30,6 +30,45 @@ fn acquire(session: SessionId, request: u64) -> Command {
     }))
 }
 
+/// Checks that a member refuses a write in the way after which clients try another member.
+fn assert_sent_elsewhere(cluster: &mut SimulatedCluster, full: u64) {
+    let refused = refusal(cluster.write(full, put("a", "refused")));
+    let text = format!("member n{full}'s disk has");
+    assert!(matches!(&refused, Refusal::NotProposed { reason } if reason.starts_with(&text)), "{refused:?}");
+}
+
+#[test]
+fn a_full_member_accepts_writes_while_the_majority_has_room() {
+    for full in [1, 2] {
+        let mut cluster = SimulatedCluster::new(3);
+        cluster.input(full, CoreInput::DiskSpace { left: 0 });
+        cluster.run_ms(1_000);
+        // The others may be full, too, and not have measured that yet.
+        assert_sent_elsewhere(&mut cluster, full);
+
+        cluster.run_ms(3_000);
+        assert!(is_written(&cluster.write(full, put("a", "1"))));
+        assert_eq!(status(&mut cluster).space.writes_despite_full_disk, full == 1);
+
+        cluster.input(3, CoreInput::DiskSpace { left: 0 });
+        cluster.run_ms(500);
+        assert!(matches!(refusal(cluster.write(full, put("a", "2"))), Refusal::NoSpace { .. }));
+    }
+}
+
+#[test]
+fn the_write_that_finds_the_log_full_is_refused_for_lack_of_space() {
+    let mut cluster = SimulatedCluster::new(1);
+    cluster.nodes[&1].log.set_disk_full(true);
+    let origin = cluster.ask(1, 1, MemberRequest::Write(WriteRequest::of(put("a", "1"))));
+    cluster.run_ms(300);
+    assert!(matches!(refusal(cluster.reply(1, origin)), Refusal::NoSpace { .. }));
+
+    cluster.nodes[&1].log.set_disk_full(false);
+    cluster.run_ms(2_000);
+    assert_eq!(cluster.get(1, "a"), None);
+}
+
 #[test]
 fn a_member_whose_log_has_no_room_stops_nobody_and_catches_up() {
     for full in [1, 2] {
@@ -40,10 +79,11 @@ fn a_member_whose_log_has_no_room_stops_nobody_and_catches_up() {
 
         assert_ne!(cluster.leader(), Some(full));
         assert!(is_written(&cluster.write(3, put("a", "2"))));
-        assert!(matches!(refusal(cluster.write(full, put("a", "3"))), Refusal::NoSpace { .. }));
+        cluster.run_ms(4_000);
+        assert_sent_elsewhere(&mut cluster, full);
 
         cluster.nodes[&full].log.set_disk_full(false);
-        cluster.run_ms(2_000);
+        cluster.run_ms(10_000);
         assert_eq!(cluster.get(full, "a").as_deref(), Some("2"));
         assert!(is_written(&cluster.write(full, put("a", "4"))));
     }

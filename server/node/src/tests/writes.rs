@@ -265,8 +265,8 @@ fn below_the_hard_watermark_only_what_frees_space_is_taken() {
     let mut cluster = SimulatedCluster::new(1);
     cluster.input(1, CoreInput::DiskSpace { left: 10 << 20 });
     let refused = refusal(cluster.write(1, put("a", "1")));
-    assert_eq!(refused, Refusal::NoSpace { left_mib: 10, reserve_mib: 256 });
-    let text = "the member's disk has 10 MiB left, and --reserve-disk-bytes keeps 256 MiB free; ";
+    assert!(matches!(refused, Refusal::NoSpace { .. }));
+    let text = "member n1's disk has 10 MiB left, and --reserve-disk-bytes keeps 256 MiB free; ";
     assert!(refused.to_string().starts_with(text), "{refused}");
     cluster.open_session(1, 10_000);
     cluster.input(1, CoreInput::DiskSpace { left: 10 << 30 });

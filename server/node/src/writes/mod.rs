@@ -360,30 +360,51 @@ impl PendingWrites {
             refused.extend(write.refuse_as_unknown(now_us));
         }
 
-        self.queued.retain_mut(|write| {
-            if !is_late(write) {
-                return true;
-            }
-            self.budgets.leave(write);
-            self.in_progress.leave(write);
+        self.remove_queued(is_late, |write| {
             // A write that returned to the queue because of a snapshot may have been executed before the snapshot.
             refused.extend(if write.may_be_in_snapshot {
                 write.refuse_as_unknown(now_us)
             } else {
                 write.refuse_as_not_proposed(leader)
             });
+        });
+        refused
+    }
+
+    /// Refuses all writes that are certainly not in the log.
+    pub fn refuse_unproposed(&mut self, refusal: &Refusal) -> RefusedWrites {
+        let mut refused = Vec::new();
+        self.remove_queued(
+            |write| !write.may_be_in_snapshot,
+            |write| refused.extend(write.origin.take().map(|origin| (origin, refusal.clone()))),
+        );
+        refused
+    }
+
+    /// Removes the selected writes among those that are not handed out, and passes each to `refuse`.
+    fn remove_queued(
+        &mut self,
+        is_selected: impl Fn(&PendingWrite) -> bool,
+        mut refuse: impl FnMut(&mut PendingWrite),
+    ) {
+        self.queued.retain_mut(|write| {
+            if !is_selected(write) {
+                return true;
+            }
+            self.budgets.leave(write);
+            self.in_progress.leave(write);
+            refuse(write);
             false
         });
 
-        // These have never been handed out.
         self.waiting.retain(|write| {
-            if is_late(write) {
-                self.budgets.leave(write);
-                refused.extend(write.refuse_as_not_proposed(leader));
+            if !is_selected(write) {
+                return true;
             }
-            !is_late(write)
+            self.budgets.leave(write);
+            refuse(write);
+            false
         });
-        refused
     }
 
     fn leave(&mut self, write: &mut PendingWrite) {

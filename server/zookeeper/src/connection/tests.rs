@@ -69,7 +69,7 @@ fn a_read_waits_for_earlier_writes_and_a_write_for_earlier_reads() {
 
 #[test]
 fn writes_behind_a_refused_one_are_submitted_again() {
-    let no_space = Refusal::NoSpace { left_mib: 0, reserve_mib: 1 };
+    let no_space = Refusal::NoSpace { member: "n1".into(), left_mib: 0, reserve_mib: 1 };
     for (refusal, again, replies) in [
         (Refusal::Busy { queue: "writes" }, vec![(6, Some(102)), (7, Some(103))], vec![(1, 0)]),
         (Rejection::of_memory(2, 1).into(), vec![(6, Some(102))], vec![(1, 0), (2, -1)]),

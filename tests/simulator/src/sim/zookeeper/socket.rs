@@ -247,6 +247,6 @@ impl World {
             return Some(BUSY);
         };
         self.zookeeper.writes[number].may_fail = true;
-        Some(Refusal::NoSpace { left_mib: 0, reserve_mib: 1 })
+        Some(Refusal::NoSpace { member: "n1".into(), left_mib: 0, reserve_mib: 1 })
     }
 }
