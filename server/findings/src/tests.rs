@@ -447,7 +447,7 @@ fn a_member_that_refuses_writes_names_the_cause() {
     let over_quota =
         "Broken: n2 refuses writes: its state takes 25 MiB, and --quota-backend-bytes allows 16 MiB.";
     assert_eq!(verdict(25 << 20, Some(16 << 20), 70 << 30), over_quota);
-    let full_disk = "Broken: n2 refuses writes: its disk has only 9 MiB left.";
+    let full_disk = "Broken: n2 is full: its disk has only 9 MiB left.";
     assert_eq!(verdict(5 << 20, Some(16 << 20), 9 << 20), full_disk);
     assert_eq!(verdict(0, None, 9 << 20), full_disk);
     let old_release = "Broken: n2 refuses writes: its state is over --quota-backend-bytes.";

@@ -112,11 +112,12 @@ fn disk_space(name: &str, facts: &MemberFacts) -> Option<Finding> {
             let says = format!("{name} refuses writes: its state is over --quota-backend-bytes.");
             return Some(finding(Code::DiskFull, name, says, DISK_FULL, QUOTA_REMEDY));
         }
-        let says = format!("{name} refuses writes: its disk has only {left} left.");
-        return Some(finding(Code::DiskFull, name, says, DISK_FULL, remedy));
+        let says = format!("{name} is full: its disk has only {left} left.");
+        let follows = "It may fall behind. Once most members are full, writes that need space are refused.";
+        return Some(finding(Code::DiskFull, name, says, follows, remedy));
     }
     is_low.then(|| {
-        let follows = "It refuses writes when the disk is full.";
+        let follows = "Writes are refused once the disks of most members are full.";
         finding(Code::DiskLow, name, format!("{name}'s disk has only {left} left."), follows, remedy)
     })
 }
