@@ -79,6 +79,11 @@ impl MemberCore {
         self.driver.is_installing()
     }
 
+    /// Returns true while a heavy entry holds up later ones. The timeouts of waiting requests stand still then.
+    pub fn waits_for_heavy_entry(&self) -> bool {
+        self.applier.has_heavy_entry()
+    }
+
     /// Says whether this member learns what happens in the cluster, as of the last round. Doors end their streams by it.
     pub fn freshness(&self) -> MemberFreshness {
         self.driver.freshness()

@@ -135,10 +135,15 @@ impl Applier {
         }
     }
 
+    /// Returns true from the start of a heavy entry until its result is taken over, also while it waits for a flush.
+    pub(crate) fn has_heavy_entry(&self) -> bool {
+        !self.heavy_entry.is_none()
+    }
+
     /// Extends the deadlines of requests that wait for the heavy entry or for later ones. Otherwise, clients would be
     /// told that the outcome of their writes is unknown, although all these writes will be executed.
     pub(super) fn extend_deadlines(&mut self, now: Now, writes: &mut PendingWrites) {
-        let stands = !self.heavy_entry.is_none();
+        let stands = self.has_heavy_entry();
         if let Some(since_us) = self.heavy_entry_tick_us.filter(|_| stands) {
             let passed_us = now.mono_us.saturating_sub(since_us);
             self.reads.postpone(passed_us, now.mono_us);

@@ -363,7 +363,7 @@ impl Node {
         let Some(process) = &mut self.process else { return Ok(false) };
         process.planned = false;
         process.core.withhold_entries(process.overload.begin_round(now));
-        let is_awake = !process.overload.lacks_room();
+        let is_awake = !process.overload.lacks_room() && !process.core.waits_for_heavy_entry();
         for input in process.inbox.drain(..) {
             match &input {
                 CoreInput::Tick if is_awake => process.ticks += 1,

@@ -11,6 +11,7 @@ use oarlock_types::{Command, EntryBody, LogEntry};
 
 /// Time by which a request may exceed its timeout while the member is awake. Deadlines are checked at ticks. A
 /// request that arrives while a snapshot is installed first waits for up to an election timeout.
+/// The time of heavy entries does not count, as the server extends the timeouts by it.
 const ANSWER_BOUND: Time = 2 * SECOND;
 /// Number of timeouts within which a change of the members must be answered, as the server promises.
 const ADMIN_TIMEOUTS: u64 = 4;

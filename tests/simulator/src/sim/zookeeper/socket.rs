@@ -16,6 +16,7 @@ use oarlock_node::request::{MemberReply, MemberRequest, Origin, Refusal, TaggedR
 use oarlock_types::command::ReplyBody;
 use oarlock_types::{Caller, CommandReply};
 use oarlock_zookeeper::connection::{ConnectionEnd, ConnectionStart, ZooKeeperClientConnection};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,8 @@ pub(super) struct MemberSocket {
     input: BytesMut,
     /// Results and events that the task has not taken yet.
     inbox: Vec<CoreOutput>,
+    /// Numbers of the writes that wait for their results, by tag.
+    open_writes: BTreeMap<u64, usize>,
     /// Time at which the client's last bytes arrive.
     last_arrival: Time,
     /// Time of the last scheduled alarm.
@@ -70,6 +73,7 @@ impl World {
             connection: ZooKeeperClientConnection::new(Arc::new(settings), &start, now_us),
             input: BytesMut::new(),
             inbox: Vec::new(),
+            open_writes: BTreeMap::new(),
             last_arrival: 0,
             alarm: 0,
             attached_at: 0,
@@ -202,6 +206,11 @@ impl World {
                     {
                         socket.attached_at = revision.get();
                     }
+                    if let Some(number) = socket.open_writes.remove(&origin.tag)
+                        && matches!(result, Err(Refusal::NoSpace { .. } | Refusal::MajorityFull))
+                    {
+                        self.zookeeper.writes[number].may_fail = true;
+                    }
                     socket.connection.reply(origin.tag, result, now_us);
                 }
                 CoreOutput::Watch { frame, .. } => socket.connection.frame(frame),
@@ -229,6 +238,9 @@ impl World {
                     self.stats.count("zookeeper: requests refused");
                     socket.connection.reply(tag, Err(refusal), now_us);
                 } else {
+                    if let MemberRequest::Write(write) = &request {
+                        socket.open_writes.extend(number_of(&write.command).map(|number| (tag, number)));
+                    }
                     let from = Some(address(socket.client));
                     let input = CoreInput::request(Origin { conn, tag }, Caller::Anonymous, from, request);
                     self.input(socket.process.node, input);
