@@ -14,6 +14,10 @@ use serde::Serialize;
 use std::time::Duration;
 use tonic::metadata::MetadataMap;
 
+/// Message for `curl -u`.
+const NO_BASIC_LOGIN: &str = "Basic authentication is not supported; POST your name and password to \
+    /v1/api/Auth/Login, and send its token in the header `Authorization: Bearer TOKEN`";
+
 /// Returns the caller that the headers authenticate, or the connection's certificate.
 ///
 /// # Errors
@@ -21,7 +25,10 @@ use tonic::metadata::MetadataMap;
 pub fn caller(gate: &Authenticator, headers: &HeaderMap) -> Result<Caller, HttpApiError> {
     let metadata = MetadataMap::from_headers(headers.clone());
     gate.caller(&metadata).map_err(|InvalidToken| {
-        HttpApiError::new(StatusCode::UNAUTHORIZED, "unauthenticated", InvalidToken.to_string())
+        let is_basic =
+            headers.get(header::AUTHORIZATION).is_some_and(|value| value.as_bytes().starts_with(b"Basic "));
+        let text = if is_basic { NO_BASIC_LOGIN.to_owned() } else { InvalidToken.to_string() };
+        HttpApiError::new(StatusCode::UNAUTHORIZED, "unauthenticated", text)
     })
 }
 

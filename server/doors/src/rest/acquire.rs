@@ -9,12 +9,14 @@
 //! | a key | is opened once, by an idempotent write, and so is shared with all repetitions | only leaves the queue |
 //!
 //! So no clean-up releases a grant that a repetition has got. A repetition that still waits joins the queue again. A
-//! grant that no request with the key picks up ends with its time to live.
+//! grant that no request with the key picks up ends with its time to live. If the member ends a request with a key, there
+//! is no clean-up, so that the repetition finds its place in the queue.
 
+use super::claim_history::{self, ClaimHistory};
 use super::lock_session::{HeldLock, LockSession};
 use super::lock_token::LockSecret;
 use super::{RETAIN_MS, RestApi, RestCaller, checksum, key_reused};
-use crate::ask::follow::{Feed, FeedMessage};
+use crate::ask::follow::FeedMessage;
 use crate::http_api::{HttpApiError, unexpected};
 use axum::http::StatusCode;
 use bytes::Bytes;
@@ -22,12 +24,13 @@ use futures::FutureExt;
 use oarlock_base::ledger::MemoryUse;
 use oarlock_base::net::remote;
 use oarlock_node::handle::StreamPurpose;
-use oarlock_node::request::{EventFilter, Refusal, WatchSpec, WriteRequest};
-use oarlock_types::command::{IdempotencyKey, KeyRange, OpenSession, ReplyBody, shown};
-use oarlock_types::event::Keyspace;
+use oarlock_node::request::{Refusal, WriteRequest};
+use oarlock_types::command::{IdempotencyKey, OpenSession, ReplyBody, shown};
 use oarlock_types::lock::{Acquire, LockEvent, LockKind, LockMode, LockOp, LockReply, LockSpec};
-use oarlock_types::{Caller, Cause, Command, Revision, SessionId};
+use oarlock_types::{Cause, Command, Revision, SessionId};
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -73,48 +76,64 @@ pub(super) async fn acquire(
     }
     let charge = account.charge(MemoryUse::Standing, bytes);
 
-    let (responder, response) = oneshot::channel();
+    let (responder, mut response) = oneshot::channel();
+    let is_sent_away = Arc::new(AtomicBool::new(false));
+    let seen_by_task = Arc::clone(&is_sent_away);
     api.tasks.spawn(remote::inherit_remote(async move {
-        run(caller, &options, responder).await;
+        run(caller, &options, responder, &seen_by_task).await;
         drop(charge);
     }));
-    tokio::select! {
+    let error = tokio::select! {
         biased;
-        response = response => response.unwrap_or_else(|_| Err(Refusal::ShuttingDown.into())),
-        reason = out_of_service => Err(unavailable(reason.to_string())),
-        () = api.closing.wait_for_begin() => Err(Refusal::ShuttingDown.into()),
-    }
+        response = &mut response => return response.unwrap_or_else(|_| Err(Refusal::ShuttingDown.into())),
+        reason = out_of_service => unavailable(reason.to_string()),
+        () = api.closing.wait_for_begin() => Refusal::ShuttingDown.into(),
+    };
+
+    // The flag is set before `response` is dropped, which the task would take for a client that has left.
+    is_sent_away.store(true, Ordering::SeqCst);
+    Err(error)
 }
 
-async fn run(caller: RestCaller, options: &AcquireOptions, mut responder: Responder) {
+async fn run(
+    caller: RestCaller,
+    options: &AcquireOptions,
+    mut responder: Responder,
+    is_sent_away: &AtomicBool,
+) {
     let deadline = Instant::now() + options.wait;
-    let (session, is_repeated) = match open_session(caller, options).await {
+    let (session, opened, is_repeated) = match open_session(caller, options).await {
         Ok(opened) => opened,
         Err(error) => return drop(responder.send(Err(error))),
     };
 
-    let acquisition = HttpAcquisition { session, options, deadline };
+    let acquisition = HttpAcquisition { session, opened, options, deadline };
     let result = acquisition.take(is_repeated, &mut responder).await;
     let result = result.map_err(|error| acquisition.session.explain(error));
 
     // A conflict means that the claim has never entered the queue, or has left it.
     let may_be_queued = result.as_ref().is_err_and(|error| !error.is(StatusCode::CONFLICT));
+    let keeps_place = is_sent_away.load(Ordering::SeqCst)
+        || result.as_ref().is_err_and(|error| error.is(StatusCode::SERVICE_UNAVAILABLE));
     let is_granted = result.is_ok();
     let is_sent = responder.send(result).is_ok();
 
     let session = &acquisition.session;
     match options.idempotency_key {
         None if !(is_granted && is_sent) => retry(|| session.close()).await,
-        Some(_) if may_be_queued && !options.wait.is_zero() => retry(|| session.cancel()).await,
+        Some(_) if may_be_queued && !keeps_place && !options.wait.is_zero() => {
+            retry(|| session.cancel()).await
+        }
         None | Some(_) => {}
     }
 }
 
-/// Opens the session, or finds that of an earlier request with the same key. Returns true with the latter.
+/// Opens the session, or finds that of an earlier request with the same key. Also returns the revision of the
+/// opening, and true for an earlier request.
 async fn open_session(
     caller: RestCaller,
     options: &AcquireOptions,
-) -> Result<(LockSession, bool), HttpApiError> {
+) -> Result<(LockSession, Revision, bool), HttpApiError> {
     let AcquireOptions { name, kind, ttl, wait, lock_delay, priority, value, idempotency_key } = options;
     let secret =
         idempotency_key.as_ref().map_or_else(LockSecret::random, |key| LockSecret::of_key(key, name));
@@ -132,14 +151,14 @@ async fn open_session(
 
     let open = Command::OpenSession(OpenSession {
         id: SessionId(0),
-        secret: secret.of_session(name),
+        secret: secret.of_session(*kind, name),
         timeout_ms: millis(*ttl),
         principal: String::new(),
         is_lease: false,
     });
     let reply = caller.write(WriteRequest { idempotency, ..WriteRequest::of(open) }).await?;
     let ReplyBody::SessionOpened { session: id, .. } = reply.body else { return Err(key_reused()) };
-    Ok((LockSession { caller, name: name.clone(), id, secret }, reply.repeated))
+    Ok((LockSession { caller, name: name.clone(), kind: *kind, id, secret }, reply.revision, reply.repeated))
 }
 
 /// Repeats a step of the clean-up while its error is temporary.
@@ -167,6 +186,8 @@ enum EnteredClaim {
 /// An acquisition whose session is open.
 struct HttpAcquisition<'o> {
     session: LockSession,
+    /// Revision at which the session was opened.
+    opened: Revision,
     options: &'o AcquireOptions,
     /// End of the wait.
     deadline: Instant,
@@ -178,6 +199,7 @@ impl HttpAcquisition<'_> {
         if is_repeated {
             // The session may have ended, or may be about to expire.
             self.check_not_released().await?;
+            self.check_not_ended().await?;
             self.session.keep_alive().await?;
         }
         if responder.is_closed() {
@@ -214,6 +236,25 @@ impl HttpAcquisition<'_> {
         if self.session.prove().await?.last_sequence == 0 { Ok(()) } else { Err(self.session.lost()) }
     }
 
+    /// Fails if the claim has lost a hold or was revoked, so that it does not ask for the lock again.
+    async fn check_not_ended(&self) -> Result<(), HttpApiError> {
+        let (state, revision) = self.session.claim_state_at().await?;
+        match claim_history::search(&self.session, self.opened, revision).await? {
+            ClaimHistory::Intact => Ok(()),
+            // A claim that holds or waits has passed this check when it entered.
+            ClaimHistory::Unknown if state.is_some() => Ok(()),
+            // It may have been revoked.
+            ClaimHistory::Unknown => Err(self.session.lost()),
+            ClaimHistory::Ended => Err(self.end().await),
+        }
+    }
+
+    /// Closes the session of a claim that has ended, which also takes back a later grant or place in the queue.
+    async fn end(&self) -> HttpApiError {
+        let _ = self.session.close().await;
+        self.session.lost()
+    }
+
     /// Asks for the lock. A claim that holds it or waits for it already stays as it is.
     async fn enter(&self) -> Result<EnteredClaim, HttpApiError> {
         self.request_lock(!self.options.wait.is_zero()).await
@@ -239,6 +280,13 @@ impl HttpAcquisition<'_> {
 
         let reply = self.session.caller.write(WriteRequest::of(acquire)).await;
         let reply = reply.map_err(|error| if error.is_lock_taken() { self.taken() } else { error })?;
+
+        // Another request with this key may have made the claim, and it may have been revoked just before this write.
+        if self.options.idempotency_key.is_some()
+            && claim_history::search(&self.session, self.opened, reply.revision).await? == ClaimHistory::Ended
+        {
+            return Err(self.end().await);
+        }
         match reply.body {
             ReplyBody::Lock(LockReply::Granted { token }) => Ok(EnteredClaim::Holding(token)),
             ReplyBody::Lock(LockReply::Queued { .. }) => Ok(EnteredClaim::Waiting(reply.revision)),
@@ -261,12 +309,7 @@ impl HttpAcquisition<'_> {
 
     /// Waits for the first change of the claim after `revision`. Returns `None` if the claim must ask for the lock again.
     async fn watch_claim(&self, revision: Revision) -> Result<Option<Revision>, HttpApiError> {
-        // The server's rights tell the caller no more than the reply to its request does.
-        let name = KeyRange::Key(self.options.name.clone());
-        let whole_lock = WatchSpec::of(Keyspace::Lock, name, Revision(revision.get() + 1));
-        let spec = WatchSpec { concern: EventFilter::Claim(self.session.claim()), ..whole_lock };
-        let mut feed = Feed::open(&self.session.caller.handle, Caller::Server, spec)?;
-
+        let mut feed = claim_history::watch(&self.session, revision)?;
         loop {
             let events = match feed.next().await? {
                 FeedMessage::Events { events, .. } => events,
@@ -284,7 +327,7 @@ impl HttpAcquisition<'_> {
                         return if event.cause == Cause::Request {
                             Ok(None)
                         } else {
-                            Err(self.session.lost())
+                            Err(self.removed_from_queue())
                         };
                     }
                     Some(_) | None => {}
@@ -317,6 +360,15 @@ impl HttpAcquisition<'_> {
             },
             Err(error) => Err(error),
         }
+    }
+
+    fn removed_from_queue(&self) -> HttpApiError {
+        let text = format!(
+            "you no longer wait for {}: your request was revoked, or has expired. To wait again, send POST with a \
+             new Idempotency-Key",
+            shown(&self.options.name)
+        );
+        HttpApiError::new(StatusCode::GONE, "lost", text)
     }
 
     fn taken(&self) -> HttpApiError {

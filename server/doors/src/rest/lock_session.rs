@@ -9,17 +9,18 @@
 //! * The session shows that a release has begun. From then on no acquisition responds with a grant, which the closing of
 //!   the session would take away again.
 
-use super::RestCaller;
 use super::lock_token::{LockSecret, LockToken};
+use super::{RestCaller, foreign_token};
 use crate::auth::secrets::secrets_match;
 use crate::http_api::{HttpApiError, unexpected};
 use axum::http::StatusCode;
 use bytes::Bytes;
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
-use oarlock_types::command::{OutcomeKey, QueryReply, SessionInfo, shown};
+use oarlock_types::auth::{AuthQuery, AuthReply};
+use oarlock_types::command::{KeyRange, OutcomeKey, QueryReply, SessionInfo, shown};
 use oarlock_types::lock::reply::ClaimState;
-use oarlock_types::lock::{LockClaim, LockHold, LockOp, LockQuery, LockReply};
-use oarlock_types::{Command, Query, RequestId, Revision, SessionId};
+use oarlock_types::lock::{LockClaim, LockHold, LockKind, LockOp, LockQuery, LockReply};
+use oarlock_types::{Caller, Command, Query, RequestId, Revision, SessionId};
 
 /// Request number of a session's only claim.
 const REQUEST: u64 = 1;
@@ -35,6 +36,7 @@ pub(super) struct HeldLock {
 pub(super) struct LockSession {
     pub(super) caller: RestCaller,
     pub(super) name: Bytes,
+    pub(super) kind: LockKind,
     pub(super) id: SessionId,
     pub(super) secret: LockSecret,
 }
@@ -54,20 +56,56 @@ impl LockSession {
         };
         let QueryReply::Session(info) = reply else { return Err(unexpected()) };
 
-        if !secrets_match(&info.secret, &self.secret.of_session(&self.name)) {
-            let text = format!("this is no token of {}; use the one that POST returned", shown(&self.name));
+        if !secrets_match(&info.secret, &self.secret.of_session(self.kind, &self.name)) {
+            let text = format!("this is no token of {}; use the one that POST returned", self.described());
             return Err(HttpApiError::new(StatusCode::FORBIDDEN, "denied", text));
         }
         Ok(info)
     }
 
+    /// Checks that the caller may still write the lock. A keep-alive needs only the ownership of the session.
+    pub(super) async fn check_permission(&self) -> Result<(), HttpApiError> {
+        let RestCaller { handle, caller } = &self.caller;
+        let Some(user) = caller.name() else { return Ok(()) };
+        if !handle.auth_enabled() {
+            return Ok(());
+        }
+
+        let range = KeyRange::Key(self.name.clone());
+        let query = AuthQuery::Explain { user: user.to_owned(), kind: self.kind.resource_kind(), range };
+        let server = RestCaller { handle: handle.clone(), caller: Caller::Server };
+        match server.read(Query::Auth(query), Consistency::Linearizable).await? {
+            QueryReply::Auth(AuthReply::Explanation(roles)) if roles.writing.is_empty() => {
+                let text = format!(
+                    "permission denied: the user {user:?} may not write {}, so it was not renewed. Stop the work",
+                    self.described()
+                );
+                Err(HttpApiError::new(StatusCode::FORBIDDEN, "denied", text))
+            }
+            QueryReply::Auth(AuthReply::Explanation(_)) => Ok(()),
+            _ => Err(unexpected()),
+        }
+    }
+
+    fn described(&self) -> String {
+        format!("the {} {}", self.kind.resource_kind().name(), shown(&self.name))
+    }
+
     /// Reads the state of the claim linearizably. Returns `None` if it neither holds nor waits.
     async fn claim_state(&self) -> Result<Option<ClaimState>, HttpApiError> {
+        Ok(self.claim_state_at().await?.0)
+    }
+
+    /// Returns the [state of the claim](Self::claim_state), and the revision at which it was read.
+    pub(super) async fn claim_state_at(&self) -> Result<(Option<ClaimState>, Revision), HttpApiError> {
         let query = Query::Lock(LockQuery::OfSession { session: self.id, request: Some(REQUEST) });
-        match self.caller.read(query, Consistency::Linearizable).await? {
-            QueryReply::Lock(LockReply::OfSession { claims, .. }) => {
-                Ok(claims.first().map(|(_, info)| info.state))
-            }
+        let read = MemberRequest::Read { query, consistency: Consistency::Linearizable, timeout_ms: 0 };
+        match self.caller.ask(read).await? {
+            MemberReply::Answer {
+                answer: QueryReply::Lock(LockReply::OfSession { claims, .. }),
+                revision,
+                ..
+            } => Ok((claims.first().map(|(_, info)| info.state), revision)),
             _ => Err(unexpected()),
         }
     }
@@ -75,7 +113,8 @@ impl LockSession {
     /// Sends a keep-alive, and returns the time to live in milliseconds.
     pub(super) async fn keep_alive(&self) -> Result<u64, HttpApiError> {
         // `RenewLease` would be confirmed even in the pause after a failover, when no lock is certain.
-        match self.caller.ask(MemberRequest::KeepAlive { session: self.id }).await? {
+        let reply = self.caller.ask(MemberRequest::KeepAlive { session: self.id }).await;
+        match reply.map_err(|error| if error.is(StatusCode::FORBIDDEN) { foreign_token() } else { error })? {
             MemberReply::Alive { valid_for_ms } => Ok(valid_for_ms),
             _ => Err(unexpected()),
         }

@@ -1,8 +1,9 @@
 //! The token with which a holder renews and releases its lock: `FENCING_TOKEN-SESSION-SECRET`.
 //!
-//! The session does not store the token's secret, but a hash of it and of the lock's name. So the id and the secret of
+//! The session does not store the token's secret, but a hash of it and of the lock's kind and name. So the id and the secret of
 //! any other session, such as a lease or a service's registration, make no valid token, and a token opens no other API.
 
+use oarlock_types::lock::LockKind;
 use oarlock_types::{Revision, SessionId};
 use ring::digest::{Context, SHA256};
 use std::fmt;
@@ -23,8 +24,9 @@ impl LockSecret {
     }
 
     /// Secret that the session of this lock stores.
-    pub fn of_session(self, name: &[u8]) -> [u8; 16] {
-        hash(&[b"session", &self.0.to_be_bytes(), name]).to_be_bytes()
+    pub fn of_session(self, kind: LockKind, name: &[u8]) -> [u8; 16] {
+        let purpose: &[u8] = if kind == LockKind::Election { b"election" } else { b"session" };
+        hash(&[purpose, &self.0.to_be_bytes(), name]).to_be_bytes()
     }
 
     /// Idempotency key of the write that opens the session.
@@ -85,7 +87,7 @@ mod tests {
         let token = LockToken { fencing_token: Revision(17), session: SessionId(5), secret };
         assert_eq!(token.to_string(), "17-5-52cf5d27c7939678d51c7d1c81941167");
         assert_eq!(LockToken::parse(&token.to_string()), Some(token));
-        let stored = u128::from_be_bytes(secret.of_session(b"deploy"));
+        let stored = u128::from_be_bytes(secret.of_session(LockKind::Mutex, b"deploy"));
         assert_eq!(format!("{stored:032x}"), "33b1233e6f4c779ff05ea949f8f48864");
         assert_eq!(secret.opening_key(), "lock/a3424123b98406cdfb655c7173dd73e7");
     }

@@ -45,6 +45,7 @@ pub(super) async fn renew(State(api): State<Arc<RestApi>>, request: Request) -> 
     let held = async {
         let (session, fencing_token) = session_of_token(&api, request).await?;
         session.prove().await.map_err(|error| session.explain(error))?;
+        session.check_permission().await?;
         session.renew(fencing_token).await.map_err(|error| session.explain(error))
     };
     api.answer(ServiceCall::Renew, held.await.map(|held| respond(&held)))
@@ -81,13 +82,18 @@ fn lock_name(head: &Parts) -> Result<Bytes, HttpApiError> {
     if name.contains(&0) { Err(HttpApiError::bad(BadLockRequest::Name.to_string())) } else { Ok(name) }
 }
 
+fn lock_kind(head: &Parts) -> LockKind {
+    if head.uri.path().starts_with("/v1/elections/") { LockKind::Election } else { LockKind::Mutex }
+}
+
 /// Parses the head of a `POST`.
 pub(super) fn acquire_options(head: &Parts) -> Result<AcquireOptions, HttpApiError> {
     parameters::refuse_condition_headers(&head.headers)?;
-    let (kind, known): (_, &[_]) = if head.uri.path().starts_with("/v1/elections/") {
-        (LockKind::Election, &["ttl", "wait", "lock_delay", "value", "priority"])
+    let kind = lock_kind(head);
+    let known: &[_] = if kind == LockKind::Election {
+        &["ttl", "wait", "lock_delay", "value", "priority"]
     } else {
-        (LockKind::Mutex, &["ttl", "wait", "lock_delay", "value"])
+        &["ttl", "wait", "lock_delay", "value"]
     };
     let query = QueryParameters::parse(head.uri.query(), known)?;
 
@@ -122,5 +128,6 @@ async fn session_of_token(api: &RestApi, request: Request) -> Result<(LockSessio
     let token = token.ok_or_else(|| HttpApiError::bad("the token is missing").with_remedy(remedy))?;
     refuse_body(body).await?;
 
-    Ok((LockSession { caller, name, id: token.session, secret: token.secret }, token.fencing_token))
+    let kind = lock_kind(&head);
+    Ok((LockSession { caller, name, kind, id: token.session, secret: token.secret }, token.fencing_token))
 }

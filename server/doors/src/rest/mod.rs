@@ -12,6 +12,7 @@
 
 mod acquire;
 mod browsers;
+mod claim_history;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod keys;
@@ -25,17 +26,19 @@ use crate::http_api::{self, HttpApiError, body, unexpected};
 use crate::port::origin::Origins;
 use axum::Router;
 use axum::body::Body;
+use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{any, get, post};
 use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_base::observe::discovery::{DiscoveryCounts, ServiceCall};
 use oarlock_base::tasks::Tasks;
 use oarlock_node::handle::Handle;
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
+use oarlock_types::auth::{MissingAccess, Right};
 use oarlock_types::command::QueryReply;
-use oarlock_types::{Caller, CommandReply, Query};
+use oarlock_types::{Caller, CommandReply, Query, Rejection};
 use std::sync::Arc;
 
 /// Time for which an `Idempotency-Key` is remembered, in milliseconds: longer than any client retries.
@@ -64,7 +67,10 @@ impl RestApi {
     pub fn routes(self) -> Router {
         use locks::{acquire, release, renew};
 
-        Router::new()
+        // A wildcard does not match an empty name.
+        ["/v1/kv/", "/v1/locks/", "/v1/elections/"]
+            .into_iter()
+            .fold(Router::new(), |router, path| router.route(path, any(missing_name)))
             .route("/v1/kv/{*key}", get(keys::read).put(keys::write).delete(keys::remove))
             .method_not_allowed_fallback(keys::wrong_method)
             .route("/v1/locks/{*name}", post(acquire).put(renew).delete(release))
@@ -86,6 +92,12 @@ impl RestApi {
     }
 }
 
+/// Answers requests without a key or a name, as a shell sends them if a variable is unset.
+async fn missing_name(State(api): State<Arc<RestApi>>) -> Response {
+    let text = "the name is empty; write /v1/kv/KEY, /v1/locks/NAME or /v1/elections/NAME";
+    api.answer(ServiceCall::Other, Err(HttpApiError::bad(text)))
+}
+
 /// Access to the member on behalf of one caller.
 struct RestCaller {
     handle: Handle,
@@ -100,6 +112,12 @@ impl RestCaller {
                 "no outcome within {after_ms} ms; it may have happened or may yet. Repeat the request, with the same \
                  Idempotency-Key if it had one"
             )),
+            // The usual message advises a grant of the role root.
+            Refusal::Rejected(Rejection::Denied(denial))
+                if matches!(denial.missing, MissingAccess::Ownership(_) | MissingAccess::Attached(Right::Read, _)) =>
+            {
+                foreign_token()
+            }
             refusal => refusal.into(),
         })
     }
@@ -118,6 +136,12 @@ impl RestCaller {
             _ => Err(unexpected()),
         }
     }
+}
+
+fn foreign_token() -> HttpApiError {
+    let text =
+        "this token belongs to another user. An operator can take the lock away with `oarlock lock revoke`";
+    HttpApiError::new(StatusCode::FORBIDDEN, "denied", text)
 }
 
 fn key_reused() -> HttpApiError {

@@ -1,7 +1,9 @@
 //! Keys, and the protection against web pages.
 
-use super::{KEY, OTHER_KEY, ask, send};
+use super::{KEY, OTHER_KEY, SentRequest, ask, send};
 use oarlock_test_cluster::{Cluster, Oarlock};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_and_values_are_taken_as_they_are() {
@@ -28,9 +30,19 @@ async fn keys_and_values_are_taken_as_they_are() {
     send(member, "PUT /v1/kv/a", "", &"x".repeat(1999)).await.ok();
     send(member, "PUT /v1/kv/a", "", &"x".repeat(2000)).await.refused(413, "too_large");
 
+    for request in ["GET /v1/kv/", "POST /v1/locks/", "DELETE /v1/elections/"] {
+        assert!(ask(member, request).await.refused(400, "bad_request").contains("name is empty"));
+    }
+
+    let mut cut = TcpStream::connect(("127.0.0.1", member.options.client_port)).await.expect("it listens");
+    let head = "PUT /v1/kv/cut HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 9";
+    cut.write_all(format!("{head}\r\n\r\nabc").as_bytes()).await.expect("it reads");
+    cut.shutdown().await.expect("it is open");
+    assert!(SentRequest(cut).response().await.refused(400, "bad_request").contains("cut off"));
+
     let posted = send(member, "POST /v1/kv/a", "", "x").await;
     assert!(posted.refused(405, "wrong_method").contains("-X PUT") && posted.header("allow").contains("PUT"));
-    for request in ["GET /v1/kv/", "DELETE /v1/kv", "GET /v2/keys/a"] {
+    for request in ["DELETE /v1/kv", "GET /v2/keys/a"] {
         let unknown = ask(member, request).await;
         assert!(unknown.status == 404 && unknown.body.contains("/v1/kv/KEY"), "{unknown:?}");
     }

@@ -114,8 +114,9 @@ async fn a_request_that_ends_leaves_the_queue() {
         let claim = &wait_for_queue(member, "a", 1).await[0]["claim"];
         let revoke = json!({ "name": BASE64_STANDARD.encode("a"), "claim": claim }).to_string();
         send(member, "POST /v1/api/Locks/Revoke", "", &revoke).await.ok();
-        revoked.response().await.refused(410, "lost");
+        assert!(revoked.response().await.refused(410, "lost").contains("no longer wait"));
     }
+    send(member, "POST /v1/locks/a?wait=1h&ttl=1h", KEY, "").await.refused(410, "lost");
 }
 
 /// `curl --retry` repeats a request after this status, but not after a closed connection.
@@ -155,11 +156,54 @@ async fn a_token_works_only_for_its_own_lock() {
     }
     assert_eq!(describe(member, "a").await, native);
 
+    // Locks and elections share their names, but not their tokens.
+    let of_e = ask(member, "POST /v1/elections/e?ttl=1h").await.ok();
+    for method in ["PUT", "DELETE"] {
+        ask(member, &format!("{method} /v1/elections/b?token={of_b}")).await.refused(403, "denied");
+        ask(member, &format!("{method} /v1/locks/e?token={of_e}")).await.refused(403, "denied");
+    }
+
     // The other way round, a lock's token is no proof for its session.
     let [_, session, secret] = of_b.split('-').collect::<Vec<_>>()[..] else { panic!("{of_b}") };
     let proof = format!("oarlock-session: {session}\r\noarlock-secret: {secret}\r\n");
     send(member, "DELETE /v1/services/web/1", &proof, "").await.refused(403, "denied");
     ask(member, &format!("PUT /v1/locks/b?token={of_b}")).await.ok();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renewal_needs_the_holders_login_and_permission() {
+    let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
+    let member = &cluster.members[0];
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let file = cluster.directory().join("password").display().to_string();
+    std::fs::write(&file, "correct horse").expect("the test's directory is writable");
+    oarlock.text(&["auth", "add-role", "jobs"]);
+    oarlock.text(&["auth", "grant", "jobs", "readwrite", "a", "--kind", "lock"]);
+    for (user, role) in [("root", "root"), ("anna", "jobs"), ("bob", "jobs")] {
+        oarlock.text(&["auth", "add", user, "--role", role, "--new-password-file", &file]);
+    }
+    oarlock.text(&["auth", "enable"]);
+    let log_in = async |user: &str| {
+        let login = json!({ "name": user, "password": "correct horse" }).to_string();
+        let reply = send(member, "POST /v1/api/Auth/Login", "", &login).await.ok();
+        let reply: Value = serde_json::from_str(&reply).expect("JSON");
+        format!("authorization: Bearer {}\r\n", reply["token"].as_str().expect("a token"))
+    };
+    let (root, anna, bob) = (log_in("root").await, log_in("anna").await, log_in("bob").await);
+
+    let basic = send(member, "POST /v1/locks/a", "authorization: Basic YTpi\r\n", "").await;
+    assert!(basic.refused(401, "unauthenticated").contains("/v1/api/Auth/Login"));
+
+    let token = send(member, "POST /v1/locks/a?ttl=1h", &anna, "").await.ok();
+    for method in ["PUT", "DELETE"] {
+        let foreign = send(member, &format!("{method} /v1/locks/a?token={token}"), &bob, "").await;
+        assert!(foreign.refused(403, "denied").contains("oarlock lock revoke"), "{foreign:?}");
+    }
+
+    let renewal = format!("PUT /v1/locks/a?token={token}");
+    send(member, &renewal, &anna, "").await.ok();
+    send(member, "POST /v3/auth/user/revoke", &root, r#"{"name":"anna","role":"jobs"}"#).await.ok();
+    assert!(send(member, &renewal, &anna, "").await.refused(403, "denied").contains("may not write"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

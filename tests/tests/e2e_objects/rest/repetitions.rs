@@ -44,14 +44,27 @@ async fn a_repetition_never_gets_a_grant_that_has_ended() {
     send(member, "POST /v1/api/Locks/Revoke", "", &revoke.to_string()).await.ok();
     ask(member, &format!("PUT /v1/locks/a?token={revoked}")).await.refused(410, "lost");
 
-    // After a revocation the session lives on, so its next grant has another fencing token.
-    let again = send(member, TRY, OTHER_KEY, "").await.ok();
-    assert!(fencing_token(&again) > fencing_token(&revoked));
-    for method in ["PUT", "DELETE"] {
-        ask(member, &format!("{method} /v1/locks/a?token={revoked}")).await.refused(410, "lost");
+    for request in [TRY, WAIT] {
+        send(member, request, OTHER_KEY, "").await.refused(410, "lost");
     }
-    ask(member, &format!("PUT /v1/locks/a?token={again}")).await.ok();
-    release(member, &again).await;
+    ask(member, &format!("DELETE /v1/locks/a?token={revoked}")).await.refused(410, "lost");
+    ask(member, TRY).await.ok();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repetition_keeps_its_place_when_its_member_stops() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    let leader = cluster.leader().await;
+    let follower = (leader + 1) % 3;
+    let held = send_until_served(&cluster.members[leader], TRY, "").await;
+    let waiting = begin(&cluster.members[follower], WAIT, KEY, "").await;
+    let place = wait_for_queue(&cluster.members[leader], "a", 1).await;
+
+    assert!(cluster.members[follower].stop().await);
+    waiting.response().await.refused(503, "unavailable");
+    let member = &cluster.members[leader];
+    assert_eq!(describe(member, "a").await["queue"], json!(place));
+    tokio::join!(send_until_served(member, WAIT, KEY), release(member, &held));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
