@@ -139,8 +139,8 @@ impl RestCaller {
 }
 
 fn foreign_token() -> HttpApiError {
-    let text =
-        "this token belongs to another user. An operator can take the lock away with `oarlock lock revoke`";
+    let text = "permission denied: this token belongs to another user. An operator can take the lock away \
+                with `oarlock lock revoke`";
     HttpApiError::new(StatusCode::FORBIDDEN, "denied", text)
 }
 
