@@ -230,7 +230,7 @@ fn a_query_string_may_have_anything_but_a_condition() {
     }
     for request in requests() {
         let query = "_=17&v=2&api-version=3&trace_id=%ff&token=secret&if_absent=false&&pretty";
-        check_query(&request, query).expect(request.name());
+        check_query(&request, query).unwrap_or_else(|status| panic!("{}: {status}", request.name()));
     }
 }
 
