@@ -1,6 +1,6 @@
 //! Fuzz target `rest_urls`: the URLs of the REST API.
 
-use super::keys::{KeyWrite, PUT_PARAMETERS};
+use super::keys::{HttpKeyWrite, PUT_PARAMETERS};
 use super::lock_token::LockToken;
 use super::locks::acquire_options;
 use http::{Request, Uri};
@@ -11,7 +11,7 @@ pub fn check(input: &[u8]) {
     let query = uri.query().unwrap_or_default().to_owned();
     let (head, ()) = Request::put(uri).body(()).expect("a valid URI").into_parts();
 
-    if let Ok(write) = KeyWrite::parse(&head, PUT_PARAMETERS) {
+    if let Ok(write) = HttpKeyWrite::parse(&head, PUT_PARAMETERS) {
         let others = usize::from(write.if_revision.is_some()) + usize::from(write.if_absent.is_some());
         assert_eq!(write.guards.len() + others, query.split('&').filter(|pair| !pair.is_empty()).count());
     }

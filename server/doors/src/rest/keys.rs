@@ -73,7 +73,7 @@ async fn get(api: &RestApi, request: Request) -> Result<Response, HttpApiError> 
 async fn put(api: &RestApi, request: Request) -> Result<Response, HttpApiError> {
     let (head, body) = request.into_parts();
     let caller = api.admit(&head.headers)?;
-    let write = KeyWrite::parse(&head, PUT_PARAMETERS)?;
+    let write = HttpKeyWrite::parse(&head, PUT_PARAMETERS)?;
     let bytes_max = api.request_bytes.saturating_sub(write.key.len()).min(LARGE_VALUE_BYTES_MAX);
     let value = body::read_bytes(body, bytes_max).await?;
 
@@ -84,7 +84,7 @@ async fn put(api: &RestApi, request: Request) -> Result<Response, HttpApiError> 
 async fn delete(api: &RestApi, request: Request) -> Result<Response, HttpApiError> {
     let (head, body) = request.into_parts();
     let caller = api.admit(&head.headers)?;
-    let write = KeyWrite::parse(&head, &["guard", "if_revision"])?;
+    let write = HttpKeyWrite::parse(&head, &["guard", "if_revision"])?;
     refuse_body(body).await?;
 
     // A key that does not exist is no error, so that a repetition succeeds, too.
@@ -94,7 +94,7 @@ async fn delete(api: &RestApi, request: Request) -> Result<Response, HttpApiErro
 
 /// The key and the conditions of a `PUT` or a `DELETE`.
 #[derive(Debug)]
-pub(super) struct KeyWrite {
+pub(super) struct HttpKeyWrite {
     key: Bytes,
     pub(super) guards: Vec<Guard>,
     pub(super) if_revision: Option<Revision>,
@@ -102,7 +102,7 @@ pub(super) struct KeyWrite {
     idempotency_key: Option<Bytes>,
 }
 
-impl KeyWrite {
+impl HttpKeyWrite {
     /// Parses the head of a request, which may have the parameters in `known`.
     pub(super) fn parse(head: &Parts, known: &[&'static str]) -> Result<Self, HttpApiError> {
         parameters::refuse_condition_headers(&head.headers)?;
