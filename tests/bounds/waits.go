@@ -51,7 +51,7 @@ type heavyRequest struct {
 	locks, shards                          int
 }
 
-// publishedWait returns the time for which the request may hold up other writes, by the rates in docs/limits.md. It is
+// publishedWait returns the time for which the request may hold up other writes, by estimated rates. It is
 // zero unless the request changes or compares more than 10,000 records, or more than 1,000 locks or shards.
 func (r heavyRequest) publishedWait() time.Duration {
 	const recordsMax, objectsMax = 10_000, 1_000
