@@ -219,7 +219,7 @@ fn sometimes(stats: &Stats) {
         "snapshot: installed",
         "snapshot: its sender or receiver was to die",
         "storage: flushes",
-        "storage: stopped by disk full",
+        "storage: outlasted a full disk",
         "storage: stopped by power cut",
         "storage: stopped by sync failure",
         "watch: events",

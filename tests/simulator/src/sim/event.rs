@@ -159,6 +159,8 @@ pub enum FaultEnd {
     Attach(u64),
     /// A client's link is restored.
     Client(u64, u64),
+    /// A member's full disk gets space.
+    Space(u64),
 }
 
 /// Connection of a client to a member.

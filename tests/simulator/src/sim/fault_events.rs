@@ -172,7 +172,11 @@ impl World {
         let Some(node) = self.nodes.get(&victim) else { return };
         match fault {
             Fault::SyncFails => node.disk.arm(DiskFault::SyncFails),
-            Fault::DiskFull => node.disk.arm(DiskFault::Full { bytes }),
+            Fault::DiskFull => {
+                node.disk.arm(DiskFault::Full { bytes });
+                let lasts = self.stability();
+                self.queue.after(lasts, SimEvent::FaultEnd(FaultEnd::Space(victim)));
+            }
             _ if self.chance.one_in(4) => node.base.arm(operations % 2),
             _ => node.disk.arm(DiskFault::PowerCut { operations }),
         }
@@ -224,6 +228,11 @@ impl World {
         match undo {
             FaultEnd::Members => self.network.heal_members(),
             FaultEnd::Attach(node) => self.attach(node),
+            FaultEnd::Space(node) => {
+                if self.nodes.get(&node).is_some_and(|node| node.disk.free_space()) {
+                    self.stats.count("storage: outlasted a full disk");
+                }
+            }
             FaultEnd::Client(client, node) => {
                 self.network.open(PacketEndpoint::Client(client), PacketEndpoint::Node(node));
                 self.network.open(PacketEndpoint::Node(node), PacketEndpoint::Client(client));

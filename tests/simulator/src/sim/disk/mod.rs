@@ -11,6 +11,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+/// Name of the fault of a disk without space.
+const DISK_FULL: &str = "disk full";
+
 /// Unit in bytes in which writes reach the platter. It is smaller than real sectors, so that most writes can be torn.
 const SECTOR_BYTES: usize = 128;
 
@@ -88,6 +91,18 @@ impl SimDisk {
     /// Removes the prepared fault. This also gives free space to a full disk.
     pub fn disarm(&self) {
         self.lock().fault = None;
+    }
+
+    /// Returns true if the disk is full, and has refused a write for that.
+    pub fn has_refused_space(&self) -> bool {
+        self.lock().struck == Some(DISK_FULL)
+    }
+
+    /// Gives space to a full disk, and leaves other faults as they are. Returns true if it had refused a write.
+    pub fn free_space(&self) -> bool {
+        let mut contents = self.lock();
+        contents.fault.take_if(|fault| matches!(fault, DiskFault::Full { .. }));
+        contents.struck.take_if(|struck| *struck == DISK_FULL).is_some()
     }
 
     /// Returns the fault that has taken effect since the last call.
@@ -242,7 +257,7 @@ impl DiskContents {
     fn claim(&mut self, growth: u64) -> io::Result<()> {
         match &mut self.fault {
             Some(DiskFault::Full { bytes }) if *bytes < growth => {
-                self.struck = Some("disk full");
+                self.struck = Some(DISK_FULL);
                 Err(io::ErrorKind::StorageFull.into())
             }
             Some(DiskFault::Full { bytes }) => {

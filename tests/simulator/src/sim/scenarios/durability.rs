@@ -259,17 +259,19 @@ fn disk_full_then_space(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
         if scenario.chance.one_in(2) { leader } else { *scenario.chance.pick(&scenario.others(leader)) };
     let bytes = scenario.chance.below(2_000);
     scenario.world.nodes[&victim].disk.arm(DiskFault::Full { bytes });
-    for number in 0..3_000 {
-        if scenario.world.stats.get("storage: stopped by disk full") > 0 {
-            break;
-        }
+    // These writes fill many segments, so they go on for long after the member's log has run out of room.
+    for number in 0..300 {
         let through = newest_leader(&scenario.world).unwrap_or(leader);
         let key = format!("k/{}", number % 9).into();
         scenario.write(through, Command::Txn(put(&key, vec![b'x'; 500].into())));
         scenario.pass(20)?;
     }
-    // The crash removes the fault, as if an operator had freed space.
-    scenario.until("the disk was full", |world| world.stats.get("storage: stopped by disk full") > 0)?;
+    scenario.must("liveness", "the member whose disk is full kept running", 1, |world| {
+        world.stats.get("storage: stopped by disk full") == 0
+    })?;
+    scenario.until("the disk was full", |world| world.nodes[&victim].disk.has_refused_space())?;
+
+    scenario.world.nodes[&victim].disk.free_space();
     let leader = scenario.leader()?;
     scenario.burst(leader, 5)?;
     let at = scenario.world.ledger.last_applied();
