@@ -14,6 +14,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// Seeds beyond the first hundred that once found a bug.
 const REMEMBERED: [u64; 6] = [107, 126, 278, 376, 1_796_012_474, 1_797_960_106];
 
+/// Seeds in which a member learns of its own removal. That is so rare that the first hundred can lack it.
+const WITH_REMOVED_MEMBER: [u64; 2] = [160, 206];
+
 /// Percentage of all pairs of a fault and a feature that the fixed seeds must reach.
 const PAIRS_PERCENT: usize = 80;
 
@@ -46,7 +49,7 @@ fn check_all(profile: Profile, seeds: &[u64]) -> (Stats, FeatureCoverage) {
 #[test]
 #[ignore = "needs an optimized build"]
 fn fixed_seeds_keep_every_promise() {
-    let seeds: Vec<u64> = (0..100).chain(REMEMBERED).collect();
+    let seeds: Vec<u64> = (0..100).chain(REMEMBERED).chain(WITH_REMOVED_MEMBER).collect();
     let (stats, coverage) = check_all(Profile::Everything, &seeds);
     sometimes(&stats);
     seldom(&stats, seeds.len() as u64);
