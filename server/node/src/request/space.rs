@@ -41,6 +41,6 @@ pub struct SpaceStatus {
     pub shortage: Option<SpaceUse>,
     /// The shortage because of which this member has compacted early within the last hour.
     pub compacted_early: Option<SpaceUse>,
-    /// This member's disk is full, but it accepts all writes, because the majority has room.
+    /// True if this member accepts all writes although its disk is full, because the majority has room.
     pub writes_despite_full_disk: bool,
 }

@@ -45,7 +45,7 @@ pub(crate) struct ReadAheadView<'v> {
 struct LookupStream {
     from: Bytes,
     to: Bytes,
-    /// All records of `[from, to)`, in order.
+    /// The complete list of the records of `[from, to)`, in order.
     records: Vec<(Bytes, RecordHead)>,
     credit: isize,
 }

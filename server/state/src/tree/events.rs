@@ -57,8 +57,8 @@ pub(super) fn record(
 
 /// Returns true if the next event of a znode has a copy of its data, because an import has left no event with it.
 ///
-/// All members find the same, since the event with the present data is never reclaimed. A store omits only data that it
-/// keeps in that event, so the search for the event, which would read the data, is not needed then.
+/// The result is equal on all members, since the event with the present data is never reclaimed. A store omits only
+/// data that it keeps in that event, so the search for the event, which would read the data, is not needed then.
 pub(crate) fn copies_data(view: &dyn View, counters: &Counters, znode: &ZnodeRecord) -> bool {
     let (revision, sub) = znode.changed;
     counters.level.allows(Gate::ZnodeRestore)
