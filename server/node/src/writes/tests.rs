@@ -183,6 +183,28 @@ fn the_end_of_a_session_does_not_wait_for_the_limits_of_other_writes() {
 }
 
 #[test]
+fn ends_of_sessions_that_hold_much_take_turns_and_other_writes_overtake_them() {
+    let mut writes = none();
+    let close = |conn, cost| {
+        let mut close = write(Origin { conn, tag: 1 });
+        close.proposal.command = Command::CloseSession { session: SessionId(1) };
+        close.weight.cost = cost;
+        close
+    };
+    for conn in 1..=5 {
+        writes.add(close(conn, 1_000), 0).expect("there is room");
+    }
+    writes.add(write(Origin { conn: 6, tag: 1 }), 0).expect("there is room");
+    writes.add(close(7, 0), 0).expect("there is room");
+    let queued = |writes: &PendingWrites| Vec::from_iter(writes.queued.iter().map(|write| write.client));
+    assert_eq!(queued(&writes), [1, 2, 6, 7]);
+
+    writes.mark_handed_out(2, 4);
+    apply(&mut writes, 2, 1..=4);
+    assert_eq!(queued(&writes), [3, 4]);
+}
+
+#[test]
 fn only_a_check_that_is_unfinished_at_a_tick_extends_deadlines() {
     for (is_finished, expired) in [(false, 0), (true, 1)] {
         let mut writes = none();

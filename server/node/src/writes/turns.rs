@@ -9,7 +9,8 @@
 //! | light writes | the cost of two rounds, and more if members are far from each other |
 //! | heavy writes, each of which needs more than a round | one |
 //! | writes of one tenant, while others write, too | its share |
-//! | writes that only release something | none, but they stay behind the writes of their connection |
+//! | releases with a weight, such as the end of a session with keys | a quarter of a round, and one more release |
+//! | other writes that only release something | none, but they stay behind the writes of their connection |
 
 use super::{PendingWrite, PendingWrites, RefusedWrites};
 use crate::mailbox::fair_queue::TurnResult;
@@ -24,6 +25,8 @@ use oarlock_types::command::KeyRange;
 const BYTES_EACH: usize = 16 << 10;
 /// Cost up to which a write may exceed the limit by an eighth, so that it does not wait for large ones.
 const SMALL_COST: usize = 8;
+/// Divisor of the cost of a round, for the ends of sessions. It equals that of expiries, which do the same work.
+const ENDING_DIVISOR: usize = 4;
 
 /// Unfinished check of a write against the state.
 #[derive(Debug)]
@@ -47,7 +50,7 @@ pub enum WriteCheckStep {
     Refused(Refusal),
 }
 
-/// Load of the writes in progress, without those that only release something.
+/// Load of the writes in progress. Of those that only release something, only the cost counts, and separately.
 #[derive(Debug)]
 pub(super) struct WritesInProgress {
     shares: QueueBudget,
@@ -57,6 +60,7 @@ pub(super) struct WritesInProgress {
     light_cost: usize,
     light_cost_max: usize,
     has_heavy: bool,
+    ending_cost: usize,
 }
 
 impl WritesInProgress {
@@ -68,6 +72,7 @@ impl WritesInProgress {
             light_cost: 0,
             light_cost_max: 0,
             has_heavy: false,
+            ending_cost: 0,
         };
         writes.set_latency(0);
         writes
@@ -86,8 +91,8 @@ impl WritesInProgress {
     pub(super) fn leave(&mut self, write: &mut PendingWrite) {
         if !write.is_vital() {
             self.shares.leave(write.tenant(), write.load());
-            self.forget_cost(write);
         }
+        self.forget_cost(write);
     }
 
     /// Stops counting the cost of a write, which then holds up no others.
@@ -95,11 +100,23 @@ impl WritesInProgress {
         if !std::mem::take(&mut write.is_cost_counted) {
             return;
         }
-        if self.is_heavy(write) {
+        if write.is_vital() {
+            self.ending_cost -= write.weight.cost;
+        } else if self.is_heavy(write) {
             self.has_heavy = false;
         } else {
             self.light_cost -= write.cost();
         }
+    }
+
+    /// Adds a write that only releases something. One without a weight never waits.
+    fn enter_release(&mut self, write: &mut PendingWrite) -> Result<(), ProgressLimit> {
+        if write.weight.cost > 0 && self.ending_cost >= self.round_cost.div_ceil(ENDING_DIVISOR) {
+            return Err(ProgressLimit::Ending);
+        }
+        write.is_cost_counted = true;
+        self.ending_cost += write.weight.cost;
+        Ok(())
     }
 
     fn is_heavy(&self, write: &PendingWrite) -> bool {
@@ -110,6 +127,7 @@ impl WritesInProgress {
 /// Limit that keeps a write waiting.
 pub(super) enum ProgressLimit {
     Heavy,
+    Ending,
     Share,
     Cost,
 }
@@ -118,7 +136,7 @@ impl PendingWrites {
     /// Adds a write to those in progress, if their limits allow that.
     pub(super) fn enter(&mut self, write: &mut PendingWrite, now_us: u64) -> Result<(), ProgressLimit> {
         if write.is_vital() {
-            return Ok(());
+            return self.in_progress.enter_release(write);
         }
 
         let load = &mut self.in_progress;
@@ -159,9 +177,12 @@ impl PendingWrites {
     ) -> (bool, RefusedWrites) {
         let mut refused = Vec::new();
         let queued = self.queued.len();
-        // The end of a session is here only to be weighed, so the limits of other writes must not hold it up.
+        // The end of a session waits only to be weighed, or for other ends. The limits of other writes must not hold it up.
         let has_session_end = self.vital().requests > 0
-            && self.waiting.iter().any(|write| write.check.is_some() && write.is_vital());
+            && self
+                .waiting
+                .iter()
+                .any(|write| write.is_vital() && (write.check.is_some() || write.weight.cost > 0));
         let mut has_unfinished_check = false;
         let mut waits_for_scan = false;
         let mut waiting = std::mem::take(&mut self.waiting);
@@ -188,7 +209,7 @@ impl PendingWrites {
                     // The step counts towards this round, although the write must wait.
                     Err(_) if cost > 0 => TurnResult::Again(write, cost),
                     Err(_) if has_session_end => TurnResult::ConnectionWaits(write),
-                    Err(ProgressLimit::Heavy) => TurnResult::ConnectionWaits(write),
+                    Err(ProgressLimit::Heavy | ProgressLimit::Ending) => TurnResult::ConnectionWaits(write),
                     Err(ProgressLimit::Share) => TurnResult::TenantWaits(write),
                     Err(ProgressLimit::Cost) => TurnResult::AllWait(write),
                 },
