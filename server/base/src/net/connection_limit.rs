@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | up to the limit | everybody |
 //! | a further eighth | addresses that have less than is left of it; its first half also sessions that reconnect |
+//! | 64 places without memory | addresses with few connections, while the streams of others fill the ledger |
 //! | spare places | all others, until their protocol knows what they want; and monitoring and operators |
 
 use super::remote::network;
@@ -21,6 +22,9 @@ use tokio::time::{Instant, sleep};
 const FULL: u64 = 1 << 48;
 /// Number of spare places, if the open files allow it.
 const SPARES_MAX: usize = 64;
+/// Number of connections that are admitted although the ledger is full, and the number that one address may then have.
+const NEWCOMERS_MAX: usize = 64;
+const NEWCOMER_CONNECTIONS: u64 = 8;
 /// Time for which a connection may keep a spare place that others need.
 const SPARE_TURN: Duration = Duration::from_millis(250);
 /// Time without an operator's call after which a spare connection is closed.
@@ -38,6 +42,7 @@ pub struct ConnectionLimit {
     spares: Arc<Semaphore>,
     /// Permits to keep a spare place that others need. Half of the places stay in rotation.
     operators: Arc<Semaphore>,
+    newcomers: Arc<Semaphore>,
     admitted: Mutex<AdmittedConnections>,
     ledger: Arc<Ledger>,
     logger: Logger,
@@ -89,6 +94,7 @@ impl ConnectionLimit {
             files: Arc::new(Semaphore::new(count_max + count_max / 8 + 2 * spares)),
             spares: Arc::new(Semaphore::new(spares)),
             operators: Arc::new(Semaphore::new(spares / 2)),
+            newcomers: Arc::new(Semaphore::new(NEWCOMERS_MAX)),
             admitted: Mutex::default(),
             ledger,
             logger,
@@ -144,6 +150,7 @@ impl ConnectionLimit {
             charge: None,
             spare: None,
             operator: None,
+            newcomer: None,
             calls: 0,
             idle_since: Instant::now(),
         };
@@ -189,6 +196,7 @@ struct ConnectionPlaceState {
     charge: Option<Charge>,
     spare: Option<OwnedSemaphorePermit>,
     operator: Option<OwnedSemaphorePermit>,
+    newcomer: Option<OwnedSemaphorePermit>,
     /// Number of an operator's calls in progress.
     calls: usize,
     idle_since: Instant,
@@ -212,15 +220,20 @@ impl ConnectionPlace {
 
         let admitted = &mut *lock(&self.limit.admitted);
         let all_after = admitted.all.weight + self.weight;
-        let own = admitted.by_network.get(&self.network).map_or(0, |total| total.weight);
-        let has_place = all_after <= FULL || all_after + own <= FULL + FULL / 8;
+        let own = admitted.by_network.get(&self.network).copied().unwrap_or_default();
+        let has_place = all_after <= FULL || all_after + own.weight <= FULL + FULL / 8;
         let has_room = match purpose {
             ConnectionPurpose::NewWork => has_place && self.account.has_room(MemoryUse::Standing, self.bytes),
             ConnectionPurpose::Reconnect => {
                 (has_place || all_after <= FULL + FULL / 16) && self.account.has_room_for_stream(self.bytes)
             }
         };
-        if !has_room {
+
+        // The ledger judges each socket alone, so one address can fill it with a waiting call on each of many.
+        if !has_room && has_place && own.count < NEWCOMER_CONNECTIONS {
+            state.newcomer = self.limit.newcomers.clone().try_acquire_owned().ok();
+        }
+        if !has_room && state.newcomer.is_none() {
             return false;
         }
 
@@ -327,5 +340,19 @@ mod tests {
             drop(places);
             assert_eq!((limit.usage().largest, ledger.used(MemoryUse::Standing)), (None, 0));
         }
+    }
+
+    #[test]
+    fn streams_that_fill_the_ledger_leave_room_for_some_connections_of_other_addresses() {
+        let ledger = Ledger::new(3 << 20);
+        let limit =
+            ConnectionLimit::new(9_999, 9_999, ledger.clone(), Logger::root(slog::Discard, slog::o!()));
+        let first = limit.place([10, 0, 0, 1].into(), 1_000);
+        let _streams = first.account.charge(MemoryUse::Standing, 2 << 20);
+
+        let places: Vec<_> = (2..=10).map(|host| fill(&limit, host, NewWork)).collect();
+        assert_eq!(Vec::from_iter(places.iter().map(Vec::len)), [8, 8, 8, 8, 8, 8, 8, 8, 0]);
+        drop(places);
+        assert_eq!(fill(&limit, 10, NewWork).len(), 8);
     }
 }

@@ -71,7 +71,13 @@ pub(super) async fn acquire(
 
     let bytes = TASK_BYTES + 2 * options.name.len() + options.value.as_ref().map_or(0, Bytes::len);
     let account = remote::account();
-    if !account.has_room_for_stream(bytes) {
+    // A long wait must not take the reserve that sessions need for their streams.
+    let has_room = if options.wait.is_zero() {
+        account.has_room_for_stream(bytes)
+    } else {
+        account.has_room(MemoryUse::Standing, bytes)
+    };
+    if !has_room {
         return Err(Refusal::Busy { queue: "this connection's part of --memory-limit-bytes" }.into());
     }
     let charge = account.charge(MemoryUse::Standing, bytes);
