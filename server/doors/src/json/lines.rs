@@ -79,7 +79,7 @@ impl JsonMessageReader {
         loop {
             let is_too_large = self.left.len() > self.bytes_max;
             if (self.scan.is_due(&self.left) || is_too_large)
-                && let Some(message) = self.parse()?
+                && let Some(message) = self.parse().await?
             {
                 return Ok(Some(message));
             }
@@ -88,7 +88,7 @@ impl JsonMessageReader {
             }
             match self.body.next().await {
                 Some(Ok(more)) => self.left.extend_from_slice(&more),
-                None => return self.parse_end(),
+                None => return self.parse_end().await,
                 Some(Err(error)) => return Err(unreadable(error)),
             }
         }
@@ -96,9 +96,13 @@ impl JsonMessageReader {
 
     /// Parses the first message of the text, and removes it; `None` if the text or the size limit ends
     /// before the message does.
-    fn parse(&mut self) -> Result<Option<Bytes>, Status> {
-        let allowed = &self.left[..self.left.len().min(self.bytes_max)];
-        let (message, taken) = self.call.request_from_json(allowed)?;
+    async fn parse(&mut self) -> Result<Option<Bytes>, Status> {
+        let text = std::mem::take(&mut self.left).freeze();
+        let allowed = text.slice(..text.len().min(self.bytes_max));
+        let (message, taken) = self.call.convert_request(allowed, CallSchema::request_from_json).await?;
+
+        // No other reference is left, so this does not copy.
+        self.left = text.into();
         if message.is_some() {
             let _ = self.left.split_to(taken);
             if self.left.len() < taken {
@@ -112,8 +116,8 @@ impl JsonMessageReader {
     }
 
     /// Parses the text that is left at the end of the body.
-    fn parse_end(&mut self) -> Result<Option<Bytes>, Status> {
-        match self.parse()? {
+    async fn parse_end(&mut self) -> Result<Option<Bytes>, Status> {
+        match self.parse().await? {
             None if !self.left.trim_ascii().is_empty() => {
                 Err(Status::invalid_argument("unexpected end of JSON input"))
             }

@@ -234,11 +234,8 @@ impl JsonCall<'_> {
             }
             bytes.extend_from_slice(&chunk);
         }
-        let mut bytes: &[u8] = &bytes;
-        if bytes.trim_ascii().is_empty() {
-            bytes = b"{}";
-        }
-        self.call.only_request_from_json(bytes)
+        let text = if bytes.trim_ascii().is_empty() { Bytes::from_static(b"{}") } else { bytes.into() };
+        self.call.convert_request(text, CallSchema::only_request_from_json).await
     }
 }
 

@@ -20,8 +20,8 @@ use serde_json::Value;
 use tonic::Status;
 
 const REPLY_FORM: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
-/// Size of the largest encoded reply that is converted on the thread of its socket.
-const SMALL_REPLY_BYTES: usize = 8 << 10;
+/// Size of the largest request or encoded reply that is converted on the thread of its socket.
+const SMALL_MESSAGE_BYTES: usize = 8 << 10;
 /// Memory of a text, as a multiple of its encoded reply.
 const TEXT_FACTOR: usize = 3;
 
@@ -116,6 +116,19 @@ impl CallSchema {
         Ok(message)
     }
 
+    /// Runs `convert` on a request's text. A large one goes to the [`workers`], so that it delays no other clients.
+    pub(super) async fn convert_request<T: Send + 'static>(
+        &self,
+        text: Bytes,
+        convert: fn(&Self, &[u8]) -> T,
+    ) -> T {
+        if text.len() <= SMALL_MESSAGE_BYTES {
+            return convert(self, &text);
+        }
+        let call = self.clone();
+        workers::run(move || convert(&call, &text)).await
+    }
+
     /// Converts a reply to JSON.
     ///
     /// # Errors
@@ -129,7 +142,7 @@ impl CallSchema {
     /// # Errors
     /// The service's reply does not fit the schema.
     pub(super) async fn convert_reply(&self, reply: Bytes) -> Result<Vec<u8>, Status> {
-        if reply.len() <= SMALL_REPLY_BYTES {
+        if reply.len() <= SMALL_MESSAGE_BYTES {
             return self.reply_to_json(reply);
         }
         let _reply = charge_with_text(&reply);

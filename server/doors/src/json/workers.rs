@@ -1,4 +1,4 @@
-//! Threads that convert large replies to JSON.
+//! Threads that convert large requests from JSON, and large replies to it.
 //!
 //! A conversion takes milliseconds. On the threads that serve sockets, hundreds of them would delay keep-alives by seconds.
 

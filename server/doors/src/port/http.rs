@@ -65,6 +65,7 @@ async fn version(State(sources): State<Arc<Sources>>) -> Response {
 
 async fn metrics(State(sources): State<Arc<Sources>>) -> Response {
     const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    super::pace::wait_for_turn().await;
     match sources.exposition.text() {
         Ok(text) => ([(header::CONTENT_TYPE, OPEN_METRICS)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),

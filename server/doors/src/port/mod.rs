@@ -10,6 +10,7 @@ pub mod listener;
 pub mod memory_budget;
 pub mod meter;
 pub mod origin;
+pub mod pace;
 pub mod snapshots;
 pub mod socket;
 pub mod spare;

@@ -33,12 +33,13 @@ use super::cache::{Cache, RegistryFull};
 use super::feed;
 use crate::auth::Authenticator;
 use crate::http_api::{self, HttpApiError};
+use crate::port::pace;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, put};
-use oarlock_base::ledger::{Charge, MemoryUse};
+use oarlock_base::ledger::{Charge, MemoryUse, SMALL_RESPONSE_BYTES};
 use oarlock_base::net::remote;
 use oarlock_base::observe::discovery::{DiscoveryCounts, ServiceCall};
 use oarlock_node::handle::Handle;
@@ -145,11 +146,16 @@ impl ServiceApi {
 /// its `turn`, so that it delays no other.
 async fn response_room(bytes: usize, turn: &mut Option<SemaphorePermit<'_>>) -> Charge {
     let account = remote::account();
-    if let Some(room) = account.try_charge(MemoryUse::Responses, bytes) {
-        return room;
+    let room = if let Some(room) = account.try_charge(MemoryUse::Responses, bytes) {
+        room
+    } else {
+        *turn = None;
+        account.wait_for_room(MemoryUse::Responses, bytes).await
+    };
+    if bytes > SMALL_RESPONSE_BYTES {
+        pace::wait_for_turn().await;
     }
-    *turn = None;
-    account.wait_for_room(MemoryUse::Responses, bytes).await
+    room
 }
 
 async fn nothing_here(State(api): State<Arc<ServiceApi>>, uri: Uri) -> Response {
