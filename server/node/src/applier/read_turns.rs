@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Each read gets its first step without regard to the long ones, so a get does not wait for the lists of its own
-//! connection. A read that its client has given up is dropped at its next turn.
+//! connection. Gets of single keys have a queue of their own: a client of HTTP/1 opens a connection for each read, and
+//! each would have a turn before a newcomer's get. A read that its client has given up is dropped at its next turn.
 
 use super::read_pause::{ReadPause, needs_pauses};
 use crate::mailbox::fair_queue::{FairQueue, TurnResult};
@@ -65,7 +66,8 @@ struct QueuedRead {
 /// Reads whose index is applied.
 #[derive(Debug, Default)]
 pub(super) struct ReadTurns {
-    /// Reads that wait for their first step.
+    /// Reads that wait for their first step: gets of single keys, and all others.
+    fresh_gets: FairQueue<QueuedRead>,
     fresh: FairQueue<QueuedRead>,
     long: FairQueue<QueuedRead>,
     load: QueueLoad,
@@ -87,7 +89,9 @@ impl ReadTurns {
         caller: Caller,
         query: Query,
     ) {
-        if self.fresh.is_empty() && round.left > 0 && !may_be_long(&query) && !self.pause.delays(&query) {
+        let is_get = matches!(query, Query::Range(_)) && !may_be_long(&query);
+        let is_first = self.fresh_gets.is_empty() && self.fresh.is_empty();
+        if is_first && round.left > 0 && !may_be_long(&query) && !self.pause.delays(&query) {
             let result = round.read_whole(&caller, &query);
             let bytes = reply_bytes(&result);
             self.spend(round, &query, round.cost_of(&query, bytes));
@@ -105,7 +109,7 @@ impl ReadTurns {
         };
         // The last eighth is for connections that have nothing in the queue.
         let is_crowded = !self.load.plus(room.part(8)).fits(room);
-        if is_crowded && (!self.load.fits(room) || self.fresh.has(who) || self.long.has(who)) {
+        if is_crowded && (!self.load.fits(room) || self.has(who)) {
             return (round.answer)(origin, Err(Refusal::Busy { queue: "reads that wait for their turn" }));
         }
 
@@ -122,7 +126,12 @@ impl ReadTurns {
             reply_bytes,
             gives_up_us: None,
         };
-        self.fresh.push(read.tenant.clone(), client, read);
+        let queue = if is_get { &mut self.fresh_gets } else { &mut self.fresh };
+        queue.push(read.tenant.clone(), client, read);
+    }
+
+    fn has(&self, who: Tenant<'_>) -> bool {
+        [&self.fresh_gets, &self.fresh, &self.long].iter().any(|queue| queue.has(who))
     }
 
     /// Gives turns to the queued reads. Returns true if the next round has more to do at once.
@@ -130,6 +139,10 @@ impl ReadTurns {
         if self.load.requests == 0 {
             return self.is_measuring();
         }
+
+        let mut gets = std::mem::take(&mut self.fresh_gets);
+        let has_gets = gets.serve(round.left.max(round.step_cost()), |read| self.first_step(round, read));
+        self.fresh_gets = gets;
 
         let mut fresh = std::mem::take(&mut self.fresh);
         let has_fresh = fresh.serve(round.left.max(round.step_cost()), |read| self.first_step(round, read));
@@ -141,7 +154,7 @@ impl ReadTurns {
         self.long = long;
 
         // A read that has ended may have freed its place for one that was passed over.
-        has_fresh || has_long || (1..waiting).contains(&self.long.len()) || self.is_measuring()
+        has_gets || has_fresh || has_long || (1..waiting).contains(&self.long.len()) || self.is_measuring()
     }
 
     fn is_measuring(&self) -> bool {

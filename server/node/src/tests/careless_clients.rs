@@ -89,6 +89,23 @@ fn a_list_overtakes_the_lists_of_another_connection() {
 }
 
 #[test]
+fn a_get_overtakes_lists_that_have_a_connection_each() {
+    let mut cluster = with_keys(|options| options.round_records = 64);
+    for conn in 100..300 {
+        cluster.ask(1, conn, list());
+    }
+    let get = read(Query::Range(RangeQuery::of(KeyRange::Key("k/1".into()))));
+    let bystander = cluster.ask(1, BYSTANDER, get);
+
+    let mut steps = 0;
+    while cluster.reply(1, bystander).is_none() {
+        assert!(cluster.step(), "it is answered");
+        steps += 1;
+    }
+    assert!(steps < 5, "{steps} steps");
+}
+
+#[test]
 fn the_memory_of_the_majority_decides_which_writes_enter_the_log() {
     let mut one_small =
         with_keys(|options| options.applying_bytes = if options.node.get() == 2 { 20_000 } else { 1 << 30 });
