@@ -7,12 +7,13 @@
 
 use crate::codec::damaged;
 use crate::entry::overlay::EntryOverlay;
+use crate::lock::layout;
 use crate::lock::records::{ClaimPosition, ClaimRecord};
 use crate::lock::store::{self, record_event};
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::ids::Revision;
-use oarlock_types::lock::{LockEvent, LockKind, LockLoss};
+use oarlock_types::lock::{LockClaim, LockEvent, LockKind, LockLoss};
 use std::collections::BTreeSet;
 
 /// The locks whose holders or queues changed in this transaction.
@@ -21,6 +22,8 @@ pub(super) struct PendingGrants {
     names: BTreeSet<Bytes>,
     /// Locks that lost a holder.
     without_holder: BTreeSet<Bytes>,
+    /// The session of the next claim that ends is known to have a further claim for the same lock.
+    pub(super) session_stays_attached: bool,
 }
 
 impl PendingGrants {
@@ -40,7 +43,8 @@ impl PendingGrants {
     ) {
         overlay.counters.show_deadline(&mut withheld_until_ms);
         let at = overlay.change();
-        store::remove_hold(overlay, name, record);
+        store::remove_holder_record(overlay, name, record);
+        self.delete_position(overlay, name, record.claim);
         let (claim, token) = (record.claim, record.token);
         record_event(overlay, at, name, LockEvent::Lost { claim, token, loss, withheld_until_ms });
         self.touch(name);
@@ -50,10 +54,21 @@ impl PendingGrants {
     /// Takes a claim out of the queue of one lock.
     pub(super) fn leave_queue(&mut self, overlay: &mut EntryOverlay<'_>, name: &Bytes, record: &ClaimRecord) {
         let at = overlay.change();
-        store::dequeue(overlay, name, record);
+        store::remove_waiter_record(overlay, name, record);
+        self.delete_position(overlay, name, record.claim);
         let ClaimRecord { claim, ticket, priority, .. } = *record;
         record_event(overlay, at, name, LockEvent::Left { claim, ticket, priority });
         self.touch(name);
+    }
+
+    /// Deletes a claim's position. Searching for a further one passes all that the entry has deleted, so a session with
+    /// many claims would end in quadratic time.
+    fn delete_position(&self, overlay: &mut EntryOverlay<'_>, name: &[u8], claim: LockClaim) {
+        if self.session_stays_attached {
+            overlay.delete(layout::position(name, claim));
+        } else {
+            store::delete_position(overlay, name, claim);
+        }
     }
 
     /// Grants all claims that can be granted now, and removes locks without claims.

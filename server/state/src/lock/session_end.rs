@@ -38,7 +38,9 @@ pub(crate) fn end_session(overlay: &mut EntryOverlay<'_>, session: SessionId, na
     let mut pending = PendingGrants::default();
     for name in names {
         let any = LockClaim { session, request: 0 };
-        for (_, position) in store::positions_of_session(overlay, name, any, usize::MAX) {
+        let mut positions = store::positions_of_session(overlay, name, any, usize::MAX).into_iter();
+        while let Some((_, position)) = positions.next() {
+            pending.session_stays_attached = positions.len() > 0;
             let record = store::claim_at(overlay, name, position);
             if crate::planted("keep_dead_waiters") && matches!(position, ClaimPosition::Waiting { .. }) {
                 continue;

@@ -123,9 +123,14 @@ pub(super) fn enqueue(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &Clai
 
 /// Takes a claim out of the queue.
 pub(super) fn dequeue(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &ClaimRecord) {
+    remove_waiter_record(overlay, name, record);
+    delete_position(overlay, name, record.claim);
+}
+
+/// Removes a claim from the queue but leaves its position.
+pub(super) fn remove_waiter_record(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &ClaimRecord) {
     overlay.delete_large(layout::queued(name, record.priority, record.ticket));
     update_counts(overlay, name, |lock| lock.waiters -= 1);
-    delete_position(overlay, name, record.claim);
 }
 
 /// Adds a claim to the holders.
@@ -207,7 +212,7 @@ fn store_position(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &ClaimRec
 }
 
 /// Removes the position of a claim that the lock no longer counts.
-fn delete_position(overlay: &mut EntryOverlay<'_>, name: &[u8], claim: LockClaim) {
+pub(super) fn delete_position(overlay: &mut EntryOverlay<'_>, name: &[u8], claim: LockClaim) {
     overlay.delete(layout::position(name, claim));
     // Only holders and waiters have positions. Their counts can spare a scan, which searches every table on disk.
     let was_last = lock(overlay, name).is_some_and(|lock| lock.holders == 0 && lock.waiters == 0);

@@ -2,10 +2,13 @@
 
 use crate::filled::{FilledState, LEASE, names, proposal};
 use crate::writes::measure;
-use oarlock_state::Machine;
+use bytes::Bytes;
 use oarlock_state::machine::write_weight::WriteWeighing;
+use oarlock_state::{Machine, View};
 use oarlock_types::lock::{Acquire, LockClaim, LockKind, LockMode, LockOp, LockSpec};
 use oarlock_types::{Command, ReleaseLevel};
+use std::cell::Cell;
+use std::ops::ControlFlow;
 
 /// Claims the same 64 locks as every other request, with the largest metadata.
 fn acquire(request: u64) -> Command {
@@ -36,6 +39,37 @@ fn weights_cover_the_memory_of_claims_and_of_their_end() {
         let weight = state.weigh(&proposal(command));
         assert!((memory * 4 / 5..memory * 3).contains(&weight.memory_bytes), "{memory} bytes, {weight:?}");
     }
+}
+
+/// A view that counts the records which its scans visit.
+struct CountingView<'s>(&'s FilledState, Cell<usize>);
+
+impl View for CountingView<'_> {
+    fn get(&self, key: &[u8]) -> Option<Bytes> {
+        self.0.get(key)
+    }
+
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) {
+        self.0.scan(from, to, reverse, &mut |key, value| {
+            self.1.set(self.1.get() + 1);
+            visit(key, value)
+        });
+    }
+}
+
+#[test]
+fn the_end_of_a_session_visits_each_of_its_claims_only_a_few_times() {
+    let state = with_claims(40);
+    let entry = state.entry(vec![proposal(Command::CloseSession { session: LEASE })]);
+    let view = CountingView(&state, Cell::new(0));
+    state.machine.clone().apply(&view, &entry);
+    assert!((40 * 64..5 * 40 * 64).contains(&view.1.get()), "{} visits", view.1.get());
 }
 
 #[test]
