@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"oarlock.test/oarlock.git/client/go/oarlockpb"
 )
@@ -49,11 +51,49 @@ func (g *bystanderGroup) startProbesOf(ctx context.Context, origin bystanderOrig
 		request := &oarlockpb.KeepAliveRequest{Session: opened.GetSession()}
 		go g.probe(keepAlives, name, func(ctx context.Context) error { return errorOf(sessions.KeepAlive(ctx, request)) })
 	}
-	go g.probe(keepAlives, name, func(ctx context.Context) error { return errorOf(client.KeepAliveOnce(ctx, lease.ID)) })
+	go g.probe(keepAlives, name, (&leaseRenewer{client: client, lease: lease.ID}).renew)
 	go g.probe(serializableReads, name, func(ctx context.Context) error {
 		return errorOf(client.Get(ctx, "/none", clientv3.WithSerializable()))
 	})
 	return nil
+}
+
+// leaseRenewer renews a lease on one stream, as clientv3's KeepAlive does. KeepAliveOnce would measure logins instead:
+// clientv3 logs in for each new stream, and a login is a linearizable read.
+type leaseRenewer struct {
+	client *clientv3.Client
+	lease  clientv3.LeaseID
+	stream etcdserverpb.Lease_LeaseKeepAliveClient
+	close  context.CancelFunc
+}
+
+// renew waits for one confirmation. After an error, the next call opens a new stream.
+func (r *leaseRenewer) renew(ctx context.Context) (err error) {
+	var streaming context.Context
+	if r.stream == nil {
+		streaming, r.close = context.WithCancel(r.client.Ctx())
+	}
+	defer context.AfterFunc(ctx, r.close)()
+	defer func() {
+		if err != nil {
+			r.close()
+			r.stream = nil
+		}
+	}()
+
+	if r.stream == nil {
+		if r.stream, err = clientv3.RetryLeaseClient(r.client).LeaseKeepAlive(streaming); err != nil {
+			return err
+		}
+	}
+	if err := r.stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: int64(r.lease)}); err != nil {
+		return err
+	}
+	reply, err := r.stream.Recv()
+	if err == nil && reply.GetTTL() <= 0 {
+		return rpctypes.ErrLeaseNotFound
+	}
+	return err
 }
 
 func (g *bystanderGroup) probe(kind waitKind, name string, operation func(context.Context) error) {
