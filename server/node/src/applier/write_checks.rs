@@ -34,6 +34,7 @@ impl Applier {
     /// Gives turns to the writes that wait. Returns true if another round at once would have something to do.
     pub fn give_writes_turns(&mut self, now: Now, writes: &mut PendingWrites) -> bool {
         writes.full_sessions = self.machine.full_sessions(writes.allowance);
+        writes.is_flush_late = self.store.is_flush_late();
         if !writes.has_waiting() || self.installing {
             return false;
         }

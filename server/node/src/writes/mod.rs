@@ -68,6 +68,8 @@ pub struct PendingWrites {
     pub allowance: usize,
     /// Sessions whose end needs more than the allowance. Writes that attach something to them are checked.
     pub full_sessions: Vec<oarlock_types::SessionId>,
+    /// The state is written faster than the disk takes it.
+    pub is_flush_late: bool,
     /// Writes that wait to be handed out. Their counts rise, and are above all those in `handed_out`.
     queued: VecDeque<PendingWrite>,
     /// Writes that may be in the log. Their counts rise.
@@ -109,6 +111,7 @@ impl PendingWrites {
             last_tick_us: None,
             allowance: usize::MAX,
             full_sessions: Vec::new(),
+            is_flush_late: false,
             queued: VecDeque::new(),
             handed_out: VecDeque::new(),
             term: 0,

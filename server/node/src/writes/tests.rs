@@ -3,7 +3,7 @@
 use super::*;
 use crate::time_limit::TimeLimit;
 use oarlock_state::machine::write_weight::WriteWeight;
-use oarlock_types::command::KvTxn;
+use oarlock_types::command::{KvOp, KvPut, KvTxn};
 use oarlock_types::{Caller, Command, Rejection, RequestId, SessionId};
 
 const ORIGIN: Origin = Origin { conn: 7, tag: 1 };
@@ -202,6 +202,24 @@ fn ends_of_sessions_that_hold_much_take_turns_and_other_writes_overtake_them() {
     writes.mark_handed_out(2, 4);
     apply(&mut writes, 2, 1..=4);
     assert_eq!(queued(&writes), [3, 4]);
+}
+
+#[test]
+fn only_small_writes_begin_while_a_flush_is_late() {
+    let mut writes = none();
+    writes.is_flush_late = true;
+    let mut large = write(ORIGIN);
+    large.weight.cost = 100;
+    let put = KvOp::Put(KvPut::default());
+    large.proposal.command = Command::Txn(KvTxn { then: vec![put], ..KvTxn::default() });
+    writes.add(large, 0).expect("there is room");
+    writes.add(write(Origin { conn: 8, tag: 1 }), 0).expect("there is room");
+    writes.give_turns(0, |_| WriteCheckStep::Worked(0));
+    assert_eq!(Vec::from_iter(writes.queued.iter().map(|write| write.client)), [8]);
+
+    writes.is_flush_late = false;
+    writes.give_turns(0, |_| WriteCheckStep::Worked(0));
+    assert!(!writes.has_waiting());
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | light writes | the cost of two rounds, and more if members are far from each other |
 //! | heavy writes, each of which needs more than a round | one |
+//! | writes that are not small, while the state's flush is late | only those that may free space begin |
 //! | writes of one tenant, while others write, too | its share |
 //! | releases with a weight, such as the end of a session with keys | a quarter of a round, and one more release |
 //! | other writes that only release something | none, but they stay behind the writes of their connection |
@@ -128,6 +129,7 @@ impl WritesInProgress {
 pub(super) enum ProgressLimit {
     Heavy,
     Ending,
+    Flush,
     Share,
     Cost,
 }
@@ -144,6 +146,11 @@ impl PendingWrites {
         let reserve = if write.cost() <= SMALL_COST { load.light_cost_max / 8 } else { 0 };
         if is_heavy && load.has_heavy {
             return Err(ProgressLimit::Heavy);
+        }
+        // Applying stops once the store is overfull, and small writes would then wait for a whole flush, too. The
+        // cause may be a full disk, so writes that free space go on.
+        if self.is_flush_late && write.cost() > SMALL_COST && !write.proposal.command.is_allowed_when_full() {
+            return Err(ProgressLimit::Flush);
         }
         if load.light_cost.saturating_sub(reserve) >= load.light_cost_max {
             return Err(ProgressLimit::Cost);
@@ -209,7 +216,9 @@ impl PendingWrites {
                     // The step counts towards this round, although the write must wait.
                     Err(_) if cost > 0 => TurnResult::Again(write, cost),
                     Err(_) if has_session_end => TurnResult::ConnectionWaits(write),
-                    Err(ProgressLimit::Heavy | ProgressLimit::Ending) => TurnResult::ConnectionWaits(write),
+                    Err(ProgressLimit::Heavy | ProgressLimit::Ending | ProgressLimit::Flush) => {
+                        TurnResult::ConnectionWaits(write)
+                    }
                     Err(ProgressLimit::Share) => TurnResult::TenantWaits(write),
                     Err(ProgressLimit::Cost) => TurnResult::AllWait(write),
                 },
