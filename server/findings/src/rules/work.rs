@@ -46,8 +46,8 @@ fn stuck(work: &StuckWork) -> Finding {
             Code::SetAside,
             root,
             format!("{} set aside, because the handler has changed.", has("request", "requests")),
-            "Such a request gets no reply.",
-            "Run a replica with the earlier version of the handler. `oarlock work` shows the requests.",
+            "Such a request gets no reply, and blocks later requests with its key.",
+            "`oarlock work` shows the step and both calls. Deploy a handler that fits, and run `oarlock work retry --all`.",
         ),
     }
 }
