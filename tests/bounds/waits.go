@@ -51,14 +51,14 @@ type heavyRequest struct {
 	locks, shards                          int
 }
 
-// publishedWait returns the time for which the request may hold up other writes, by estimated rates. It is
+// publishedWait returns the time for which the request may hold up other writes, by docs/limits.md. It is
 // zero unless the request changes or compares more than 10,000 records, or more than 1,000 locks or shards.
 func (r heavyRequest) publishedWait() time.Duration {
 	const recordsMax, objectsMax = 10_000, 1_000
 	var wait time.Duration
 	for _, part := range []struct{ count, ordinaryMax, inTenthOfSecond int }{
-		{r.deletedKeys, recordsMax, 1_000_000},
-		{r.sessionKeys, recordsMax, 25_000},
+		{r.deletedKeys, recordsMax, 150_000},
+		{r.sessionKeys, recordsMax, 10_000},
 		{r.comparedKeys, recordsMax, 50_000},
 		{r.locks, objectsMax, 1_000},
 		{r.shards, objectsMax, 2_000},
