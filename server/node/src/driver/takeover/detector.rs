@@ -137,14 +137,16 @@ mod tests {
     fn only_the_part_of_an_answer_that_is_not_the_leaders_work_makes_it_late() {
         assert_eq!(lateness_after(13_000, 12_000, 0), [], "a bulk load");
         assert_eq!(lateness_after(13_000, 0, 0), [Lateness::Slow { median_us: 13_000 }], "a slow link");
-        assert_eq!(lateness_after(32_000, 12_000, 0), [Lateness::Slow { median_us: 20_000 }], "both");
+        assert_eq!(lateness_after(40_000, 12_000, 0), [], "a bulk load on a shared processor");
+        assert_eq!(lateness_after(13_000, 4_000, 0), [Lateness::Slow { median_us: 9_000 }], "short work");
+        assert_eq!(lateness_after(68_000, 12_000, 0), [Lateness::Slow { median_us: 20_000 }], "both");
     }
 
     #[test]
     fn a_missing_answer_may_take_as_much_longer_as_the_leaders_work_has_delayed_another() {
         let overdue = |since_us| [Lateness::Overdue { since_us, waited_us: 50_000 }];
-        assert_eq!(lateness_after(31_000, 30_000, 79_999), []);
-        assert_eq!(lateness_after(31_000, 30_000, 80_000), overdue(1_080_000));
+        assert_eq!(lateness_after(30_000, 29_000, 79_999), []);
+        assert_eq!(lateness_after(30_000, 29_000, 80_000), overdue(1_080_000));
         assert_eq!(lateness_after(100, 30_000, 50_100), overdue(1_050_100), "the work came before the ping");
     }
 

@@ -6,6 +6,10 @@ use std::collections::VecDeque;
 pub(super) const SAMPLES: usize = 30;
 /// Limit on the pings that are remembered as unanswered.
 const UNANSWERED_MAX: usize = 64;
+/// Processor time from which work outlasts a time slice of the system, and so shares its processor with other threads.
+const LONG_WORK_US: u64 = 5_000;
+/// Factor by which such work may take longer than its processor time. It would take as long at a successor.
+const LONG_WORK_FACTOR: u64 = 4;
 
 /// An answered ping. Times are microseconds on this member's monotonic clock.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +47,8 @@ impl ResponseTimes {
         }
         // Some of the reported work may have been done before the ping arrived.
         let total_us = now_us.saturating_sub(sent_us);
-        let busy_us = busy_us.min(total_us);
+        let factor = if busy_us >= LONG_WORK_US { LONG_WORK_FACTOR } else { 1 };
+        let busy_us = busy_us.saturating_mul(factor).min(total_us);
         self.samples.push_back(Sample { sent_us, took_us: total_us - busy_us, busy_us });
     }
 
