@@ -196,8 +196,8 @@ async fn receipts(client: &Client) -> Result<Vec<Problem>, Error> {
 async fn foreign(client: &Client) -> Result<Vec<Problem>, Error> {
     const FOREIGN: &str = "SELECT gid, owner::text, database::text, database = current_database(), session_user::text \
         FROM pg_prepared_xacts WHERE gid ~ '^[0-9a-f]{16}:[0-9]+:[0-9]+:[^:]+$' AND CASE \
-            WHEN database = current_database() THEN owner <> session_user \
-                AND NOT (SELECT rolsuper FROM pg_roles WHERE rolname = session_user) \
+            WHEN database = current_database() THEN NOT pg_has_role(session_user, owner, \
+                CASE WHEN current_setting('server_version_num')::int < 160000 THEN 'MEMBER' ELSE 'SET' END) \
             ELSE prepared < now() - interval '10 s' END ORDER BY gid";
     let mut problems = Vec::new();
     for row in client.query_typed(FOREIGN, &[]).await? {
@@ -209,7 +209,7 @@ async fn foreign(client: &Client) -> Result<Vec<Problem>, Error> {
             let what = format!("The branch {branch} was prepared by {owner}, and {user} cannot finish it");
             problem(
                 what,
-                format!("Connect as {owner} wherever these transactions are resolved, or as a superuser"),
+                format!("Connect as {owner} wherever these transactions are resolved, as a member of that role, or as a superuser"),
             )
         } else {
             let what = format!(

@@ -126,6 +126,11 @@ impl PostgresConnector {
         &self.address
     }
 
+    /// Returns the user, if the address names one.
+    pub fn user(&self) -> Option<&str> {
+        self.servers.first()?.config.get_user()
+    }
+
     /// Connects to the first host that accepts writes. The client works only while the returned connection is awaited
     /// in another task.
     ///

@@ -26,6 +26,13 @@ pub(super) async fn finish(
         control.give_back();
         return Ok(Finished::Done);
     };
+    if refusal.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE)
+        && end_as_owner(database, &name, &end).await?
+    {
+        control.give_back();
+        return Ok(Finished::Done);
+    }
+
     let found = evidence(&control, std::slice::from_ref(branch)).await;
     let found = found.map_err(|error| database.failure(&error))?;
     control.give_back();
@@ -44,6 +51,22 @@ pub(super) async fn finish(
         // The branch is in another database of this server.
         (_, _) => Err(database.failure(&refusal)),
     }
+}
+
+/// Executes `end` in the role that owns the branch, and returns whether that has succeeded. PostgreSQL demands that very
+/// role: being its member is not enough.
+async fn end_as_owner(database: &Postgres, name: &str, end: &str) -> Result<bool, Failure> {
+    const SET_ROLE: &str = "SELECT set_config('role', owner::text, false) FROM pg_prepared_xacts \
+        WHERE gid = $1 AND database = current_database()";
+
+    // `end` cannot run in a transaction, so the role stays set. Therefore the connection is not given back, and one that
+    // pgbouncer would lend to others is not used. Only connections for work can tell that.
+    let (connection, _) = database.work.lease_for("").await?;
+    if connection.is_shared {
+        return Ok(false);
+    }
+    let has_role = connection.query_typed(SET_ROLE, &[(&name, Type::TEXT)]).await.is_ok();
+    Ok(has_role && connection.batch_execute(end).await.is_ok())
 }
 
 /// Collects evidence of the state of some branches. The list of prepared branches is read first, so that a branch that

@@ -20,7 +20,7 @@
 //! # Failure model
 //! A branch that is not prepared is rolled back when its connection is closed, or when its owner has been idle for too
 //! long. A prepared branch survives everything except the restore of a backup. It can be finished only in its own
-//! database, by the user who has prepared it or by a superuser.
+//! database, by the role that has prepared it, by a user who may `SET ROLE` to that role, or by a superuser.
 //!
 //! # Limits of branches
 //! PostgreSQL does not prepare a transaction that has used temporary tables, made a cursor `WITH HOLD`, or executed
@@ -31,8 +31,8 @@
 //! `pool_mode = transaction`), and leave no setting on its connections. Still, give resolvers the server's own address:
 //! when all of the pool's connections wait for a branch's locks, none is left to finish it.
 //!
-//! Files in reading order: `options` (addresses), [`connector`], `failure`, `connections`, `work` (a branch until its
-//! vote), `finish` (the decision and the evidence), `receipts`, `check`.
+//! Files in reading order: `options` (addresses), [`connector`], `failure`, `connections`, `statements`, `work` (a branch
+//! until its vote), `finish` (the decision and the evidence), `receipts`, `check`.
 
 mod check;
 mod connections;
@@ -41,9 +41,11 @@ mod failure;
 mod finish;
 mod options;
 mod receipts;
+mod statements;
 mod work;
 
 pub use connector::{PostgresConnection, PostgresConnector};
+pub use statements::ProgramBranch;
 pub use work::Work;
 
 use crate::error::Error;

@@ -1,11 +1,11 @@
 //! Branch in PostgreSQL, from its beginning to its vote.
 
-use super::Postgres;
 use super::connections::PostgresLease;
 use super::failure::why;
+use super::{Postgres, statements};
 use crate::id::BranchName;
 use crate::resource::{Failure, Vote};
-use crate::sql::{RECEIPTS, hex, name_for_sql};
+use crate::sql::{RECEIPTS, name_for_sql};
 use async_trait::async_trait;
 use bytes::Bytes;
 use std::ops::Deref;
@@ -41,28 +41,16 @@ pub struct Work {
 impl Work {
     pub(super) async fn begin(database: &Postgres, branch: &BranchName) -> Result<Self, Failure> {
         let name = name_for_sql(branch, database.connector.describe())?;
-        // The last setting lasts exactly as long as the transaction, and so identifies it.
-        let begin = format!(
-            "BEGIN READ WRITE; SET LOCAL idle_in_transaction_session_timeout = {}; SET LOCAL oarlock.branch = '{name}'",
-            database.silence.as_millis().clamp(1, i32::MAX as u128)
-        );
+        let begin = statements::begin(&name, database.silence);
         let (lease, begun) = database.work.lease_for(&begin).await?;
         begun.map_err(|error| database.failure(&error))?;
         Ok(Self { lease: Arc::new(lease), name: name.into(), database: database.clone() })
     }
 
-    /// Returns the statements that write the receipt and prepare the branch. They are sent in one message: if the
-    /// server refuses one of them, it skips the rest. If the current transaction is not the one that was begun, the
-    /// receipt's time is NULL, which the table refuses. The `SET LOCAL` settings last until the vote.
+    /// Returns the statements that prepare the branch and reset the connection. They are sent in one message: if the
+    /// server refuses one of them, it skips the rest.
     fn vote(&self, result: &[u8]) -> String {
-        let (name, result) = (&self.name, hex(result));
-        let fresh = self.reset_statements();
-        format!(
-            "SET LOCAL SESSION AUTHORIZATION DEFAULT; SET LOCAL search_path TO DEFAULT; \
-             INSERT INTO {RECEIPTS} (id, result, at) VALUES ('{name}', decode('{result}', 'hex'), \
-             CASE WHEN current_setting('oarlock.branch', true) = '{name}' THEN clock_timestamp() END); \
-             PREPARE TRANSACTION '{name}'; {fresh}"
-        )
+        format!("{}; {}", statements::prepare(&self.name, result), self.reset_statements())
     }
 
     /// Returns the statements that reset the connection. Settings of other clients on a shared connection are not

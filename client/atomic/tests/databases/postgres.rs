@@ -2,7 +2,7 @@
 
 use crate::test_database::{RESULT, TestDatabase, is_listed, new_transaction, prepare};
 use async_trait::async_trait;
-use oarlock_atomic::postgres::{Postgres, Work};
+use oarlock_atomic::postgres::{Postgres, ProgramBranch, Work};
 use oarlock_atomic::resource::Vote;
 use oarlock_atomic::{BranchName, Database, Decision, Failure, Finished, Resource};
 use oarlock_test_cluster::{PATIENCE, eventually};
@@ -47,7 +47,7 @@ impl PostgresTestDatabase {
     }
 
     /// Creates a user with all privileges on the tables, and returns the address for this user.
-    async fn url_of(&self, user: &str) -> String {
+    pub async fn url_of(&self, user: &str) -> String {
         let name = format!("{user}{:016x}", rand::random::<u64>());
         let create = format!("CREATE USER {name}; GRANT ALL ON ALL TABLES IN SCHEMA public TO {name}");
         self.plain.batch_execute(&create).await.unwrap();
@@ -161,6 +161,71 @@ async fn another_user_cannot_finish_a_branch_and_is_told() {
     assert_eq!(bank.process().finish(&branch, Decision::Commit).await, Ok(Finished::Done));
 }
 
+/// Returns the user in an address.
+pub fn user_of(url: &str) -> &str {
+    url.split(['/', '@']).nth(2).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn a_programs_branch_belongs_to_the_resolver_whatever_role_it_has_set() {
+    let Some(bank) = PostgresTestDatabase::new().await else { return };
+    let (app_url, login_url) = (bank.url_of("app").await, bank.url_of("login").await);
+    let (app, login) = (user_of(&app_url), user_of(&login_url));
+    // The tenant may not write receipts.
+    let roles = format!("CREATE ROLE tenant_{app} ROLE {app}; GRANT {app} TO {login}");
+    bank.plain.batch_execute(&roles).await.unwrap();
+
+    for (url, role) in [(&app_url, format!("tenant_{app}")), (&login_url, app.to_owned())] {
+        let name = new_transaction().branch("bank");
+        let branch = ProgramBranch {
+            name: &name,
+            receipts_table: "public.oarlock_receipts",
+            receipt: b"[]",
+            resolver: Some(app),
+            silence: PATIENCE,
+        };
+        let program = connect(url).await;
+        for statement in [branch.begin(), vec![format!("SET LOCAL ROLE {role}")], branch.prepare()].concat() {
+            program.execute(&statement, &[]).await.unwrap_or_else(|error| panic!("{statement}: {error:?}"));
+        }
+
+        let query = "SELECT owner::text FROM pg_prepared_xacts WHERE gid = $1";
+        let owner: String = bank.plain.query_one(query, &[&name.to_string()]).await.unwrap().get(0);
+        assert_eq!(owner, app, "after SET LOCAL ROLE {role}");
+        assert_eq!(
+            Postgres::new(&app_url).unwrap().finish(&name, Decision::Commit).await,
+            Ok(Finished::Done)
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn a_member_of_the_owners_role_finishes_a_branch() {
+    let Some(bank) = PostgresTestDatabase::new().await else { return };
+    let url = bank.url_of("app").await;
+    let app = user_of(&url);
+    let tenant = format!("\"Tenant of {app}\"");
+    let role = format!("CREATE ROLE {tenant} ROLE {app}; GRANT INSERT ON note TO {tenant}");
+    bank.plain.batch_execute(&role).await.unwrap();
+    let resolver = Postgres::new(&url).unwrap();
+
+    for (note, decision) in [("kept", Decision::Commit), ("dropped", Decision::Abort)] {
+        let branch = new_transaction().branch("bank");
+        let work = format!("SET LOCAL ROLE {tenant}; INSERT INTO note VALUES ('{note}')");
+        let program = connect(&url).await;
+        program.batch_execute(&format!("BEGIN; {work}; PREPARE TRANSACTION '{branch}'")).await.unwrap();
+        let told = problems(&url).await.join("\n");
+
+        assert_eq!(resolver.finish(&branch, decision).await, Ok(Finished::Done));
+        assert!(!told.contains("cannot finish"), "{told}");
+        // The tenant may not read receipts, so no connection of the resolver may keep that role.
+        resolver.evidence(&[branch]).await.unwrap();
+    }
+    assert_eq!(bank.notes().await, ["kept"]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a database or a broker"]
 async fn a_branch_of_another_database_is_not_called_missing() {
@@ -185,7 +250,7 @@ async fn check_names_missing_rights_and_tables() {
     let Some(bank) = PostgresTestDatabase::new().await else { return };
     assert_eq!(here(bank.problems().await), Vec::<String>::new());
     let shop = bank.url_of("shop").await;
-    let user = shop.split(['/', '@']).nth(2).unwrap();
+    let user = user_of(&shop);
     // Positions of logs and results of steps need the right to update.
     bank.plain
         .batch_execute(&format!("REVOKE INSERT, UPDATE ON oarlock_receipts FROM {user}"))

@@ -1,9 +1,10 @@
 //! Tests of PostgreSQL behind pgbouncer, which lends its server connections to several clients.
 
-use crate::postgres::{PostgresTestDatabase, connect, here};
+use crate::postgres::{PostgresTestDatabase, connect, here, user_of};
 use crate::test_database::{RESULT, TestDatabase, is_listed, new_transaction, prepare};
+use oarlock_atomic::postgres::Postgres;
 use oarlock_atomic::resource::Vote;
-use oarlock_atomic::{Database, Decision, Finished, Resource};
+use oarlock_atomic::{Database, Decision, Failure, Finished, Resource};
 use oarlock_test_databases::{Server, pgbouncer};
 use std::sync::LazyLock;
 
@@ -51,6 +52,32 @@ async fn nothing_stays_set_for_other_programs() {
     }
     assert_eq!(other.query_typed_one(settings, &[]).await.unwrap().get::<_, Option<String>>(0), before);
     assert_eq!(bank.notes().await, ["Commit", "after Abort", "after Commit"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn the_role_of_a_branch_is_not_set_for_other_programs() {
+    let Some(bank) = PostgresTestDatabase::new().await else { return };
+    let server = PostgresTestDatabase::server().unwrap();
+    let direct = bank.url_of("app").await;
+    let app = user_of(&direct);
+    // The pool's usual login is a superuser, who needs no other role.
+    let (at, (_, database)) = (server.address(), direct.rsplit_once('/').unwrap());
+    let login = format!("host={} port={} dbname={database} user={app} pool_size=1", at.ip(), at.port());
+    let settings = [("pool_mode", "transaction"), ("[databases]\nas_app", &login)];
+    let Some(pool) = tokio::task::block_in_place(|| pgbouncer(server, &settings)) else { return };
+    let pooled = pool.url().replace("/postgres", "/as_app");
+
+    let branch = new_transaction().branch("bank");
+    bank.plain.batch_execute(&format!("CREATE ROLE tenant_{app} ROLE {app}")).await.unwrap();
+    let prepare = format!("BEGIN; SET LOCAL ROLE tenant_{app}; PREPARE TRANSACTION '{branch}'");
+    bank.plain.batch_execute(&prepare).await.unwrap();
+
+    let refused = Postgres::new(&pooled).unwrap().finish(&branch, Decision::Abort).await;
+    assert!(matches!(&refused, Err(Failure::Refused { .. })), "{refused:?}");
+    let role = connect(&pooled).await.query_typed_one("SELECT current_user::text", &[]).await.unwrap();
+    assert_eq!(role.get::<_, &str>(0), app);
+    assert_eq!(Postgres::new(&direct).unwrap().finish(&branch, Decision::Abort).await, Ok(Finished::Done));
 }
 
 /// Release 0.2.0 leaves such connections behind, and may run beside this one.

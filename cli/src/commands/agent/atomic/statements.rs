@@ -3,18 +3,19 @@
 
 use super::mysql_statements;
 use oarlock_atomic::BranchName;
+use oarlock_atomic::postgres::{PostgresConnector, ProgramBranch};
 use serde::Serialize;
 use std::time::Duration;
 
-/// Seconds without a statement after which PostgreSQL gives up a branch that is not prepared, or the deadline
+/// Time without a statement after which PostgreSQL gives up a branch that is not prepared, or the deadline
 /// if that is longer. Nothing else ends the branch of a program that hangs.
-const POSTGRES_SILENCE_S: u64 = 10;
+const POSTGRES_SILENCE: Duration = Duration::from_secs(10);
 
 /// SQL dialects of databases.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Dialect {
-    /// PostgreSQL.
-    Postgres,
+    /// PostgreSQL, and the agent's user there if the URL names one.
+    Postgres { user: Option<String> },
     /// MariaDB and MySQL.
     MySql,
 }
@@ -23,7 +24,10 @@ impl Dialect {
     /// Dialect of the database at a URL; `None` if it cannot prepare transactions.
     pub fn of(url: &str) -> Option<Self> {
         match url.split_once("://")?.0 {
-            "postgres" | "postgresql" => Some(Self::Postgres),
+            "postgres" | "postgresql" => {
+                let connector = PostgresConnector::new(url).ok();
+                Some(Self::Postgres { user: connector.and_then(|found| found.user().map(str::to_owned)) })
+            }
             "mysql" | "mariadb" => Some(Self::MySql),
             _ => None,
         }
@@ -56,25 +60,30 @@ pub struct BranchStatements {
 
 impl BranchStatements {
     /// Statements of a branch whose program has until `deadline`.
-    pub fn new(dialect: Dialect, branch: &BranchName, receipt: ReceiptText<'_>, deadline: Duration) -> Self {
+    pub fn new(dialect: &Dialect, branch: &BranchName, receipt: ReceiptText<'_>, deadline: Duration) -> Self {
         let ReceiptText { table, content } = receipt;
-        let insert = |result: &str| {
-            format!("INSERT INTO {table} (id, result, at) VALUES ('{branch}', {result}, CURRENT_TIMESTAMP)")
-        };
         match dialect {
-            Dialect::Postgres => {
-                let silence = POSTGRES_SILENCE_S.max(deadline.as_secs());
-                let silence = format!("SET LOCAL idle_in_transaction_session_timeout = '{silence}s'");
-                let receipt = insert(&format!("'{content}'::bytea"));
+            Dialect::Postgres { user } => {
+                let statements = ProgramBranch {
+                    name: branch,
+                    receipts_table: table,
+                    receipt: content.as_bytes(),
+                    resolver: user.as_deref(),
+                    silence: POSTGRES_SILENCE.max(deadline),
+                };
                 Self {
                     name: branch.to_string(),
-                    begin: vec!["BEGIN".into(), silence],
-                    prepare: vec![receipt, format!("PREPARE TRANSACTION '{branch}'")],
+                    begin: statements.begin(),
+                    prepare: statements.prepare(),
                     committed: Vec::new(),
                     aborted: Vec::new(),
                 }
             }
-            Dialect::MySql => mysql_statements::statements(branch, insert(&format!("'{content}'")), deadline),
+            Dialect::MySql => {
+                let values = format!("'{branch}', '{content}', CURRENT_TIMESTAMP");
+                let receipt = format!("INSERT INTO {table} (id, result, at) VALUES ({values})");
+                mysql_statements::statements(branch, receipt, deadline)
+            }
         }
     }
 }
@@ -88,21 +97,22 @@ mod tests {
         let branch: BranchName = "000000000000009f:7:9:bank".parse().expect("a name");
         let receipt = ReceiptText { table: "public.oarlock_receipts", content: r#"["bank"]"# };
         let minute = Duration::from_secs(60);
-        let of = |url| BranchStatements::new(Dialect::of(url).expect("it votes"), &branch, receipt, minute);
-        let bank = of("postgresql://db/bank");
+        let of = |url| BranchStatements::new(&Dialect::of(url).expect("it votes"), &branch, receipt, minute);
+        let bank = of("postgresql://app@db/bank");
         assert_eq!(
-            (&*bank.begin[0], &*bank.prepare[1]),
+            (&*bank.begin[0], &*bank.prepare[2]),
             ("BEGIN", "PREPARE TRANSACTION '000000000000009f:7:9:bank'")
         );
-        assert!(bank.begin[1].ends_with("= '60s'"), "the program may think for so long");
-        assert!(bank.prepare[0].starts_with("INSERT INTO public.oarlock_receipts "));
+        assert!(bank.begin[1].ends_with("= 60000"), "the program may think for so long");
+        assert!(bank.prepare[0].contains("SET LOCAL SESSION AUTHORIZATION DEFAULT"));
+        assert!(bank.prepare[1].starts_with("INSERT INTO public.oarlock_receipts "));
         let shop = of("mariadb://db/shop");
         assert_eq!(
             (&*shop.begin[1], &*shop.prepare[2]),
             ("XA START '000000000000009f:7:9','bank'", "XA PREPARE '000000000000009f:7:9','bank'",)
         );
         assert!(
-            bank.prepare[0].contains(&format!("'{branch}'")) && shop.prepare[0].contains(r#"'["bank"]'"#)
+            bank.prepare[1].contains(&format!("'{branch}'")) && shop.prepare[0].contains(r#"'["bank"]'"#)
         );
         assert_eq!(Dialect::of("sqlite:/a"), None);
     }

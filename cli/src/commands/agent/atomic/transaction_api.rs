@@ -213,7 +213,7 @@ impl TransactionApi {
         let receipt = String::from_utf8_lossy(&receipt);
         let deadline = coordinator.settings().deadline;
         let statements = names.iter().zip(&tables).map(|(branch, table)| {
-            let dialect = self.dialects[&branch.resource];
+            let dialect = &self.dialects[&branch.resource];
             let receipt = ReceiptText { table, content: &receipt };
             (branch.resource.clone(), json!(BranchStatements::new(dialect, branch, receipt, deadline)))
         });
