@@ -1,7 +1,7 @@
 //! Scheduler of simulated processes: determines by a seed which process continues, and which effects fail.
 
 use super::seeds::RunStory;
-use super::world::{ActorId, EffectFate, EffectKind, LATE, SimulatedWorld, WorldHandle};
+use super::world::{ActorId, EffectFate, EffectKind, LATE, PendingEffect, SimulatedWorld, WorldHandle};
 use futures::future::BoxFuture;
 use futures::task::{ArcWake, waker};
 use rand::rngs::StdRng;
@@ -34,6 +34,8 @@ pub struct Scheduler<M> {
     last_process: u64,
     /// Priority of each actor, and of late effects.
     priorities: Vec<u32>,
+    /// Actor that goes first whenever it has something to do other than waiting.
+    favoured: Option<ActorId>,
     chances: RunChances,
     /// Log of the run.
     pub story: RunStory,
@@ -73,7 +75,7 @@ impl<M: Send + 'static> Scheduler<M> {
         let priorities = (0..=actors).map(|_| random.random()).collect();
         let chances = RunChances::draw(&mut random);
         let (processes, last_process, story) = (BTreeMap::new(), 0, RunStory::default());
-        Self { world, random, processes, last_process, priorities, chances, story, describe }
+        Self { world, random, processes, last_process, priorities, favoured: None, chances, story, describe }
     }
 
     /// Adds a line to the log, with the state of the world.
@@ -86,6 +88,21 @@ impl<M: Send + 'static> Scheduler<M> {
     pub fn begin(&mut self, actor: ActorId, process: impl Future<Output = ()> + Send + 'static) {
         self.add(actor, Box::pin(process));
         self.poll();
+    }
+
+    /// Makes an actor the fastest: its reads and writes go before those of all others. Its timers do not.
+    pub fn favour(&mut self, actor: ActorId) {
+        self.favoured = Some(actor);
+    }
+
+    /// Drops all processes and pending effects. Those that refer to the world would keep it alive after the run.
+    pub fn clear(&mut self) {
+        self.processes.clear();
+        let mut world = self.world.lock();
+        let pending = (std::mem::take(&mut world.effects), std::mem::take(&mut world.spawned));
+        // Dropped outside of the lock, because processes may act on the world when they are dropped.
+        drop(world);
+        drop(pending);
     }
 
     /// Returns whether a process of this actor is running.
@@ -124,9 +141,12 @@ impl<M: Send + 'static> Scheduler<M> {
             self.priorities[actor] = self.random.random();
         }
         let mut world = self.world.lock();
-        let Some(index) = self.chances.next_effect(&world, &self.priorities, &mut self.random) else {
-            return;
+        let is_favoured = |effect: &PendingEffect<M>| {
+            Some(effect.actor) == self.favoured && effect.kind != EffectKind::Timer
         };
+        let favoured = world.effects.iter().position(is_favoured);
+        let next = favoured.or_else(|| self.chances.next_effect(&world, &self.priorities, &mut self.random));
+        let Some(index) = next else { return };
         let effect = world.effects.remove(index);
         let (actor, kind, name) = (effect.actor, effect.kind, effect.name);
         let fate =

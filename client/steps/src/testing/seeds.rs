@@ -47,17 +47,22 @@ pub trait LeaveOut: Sized {
 
 /// Environment variable with the number of seeds for each scenario that must hold, for longer searches.
 const SEEDS_VARIABLE: &str = "PROTOCOL_SEEDS";
+/// Environment variable with the first of these seeds, so that a search can try new ones.
+const FIRST_SEED_VARIABLE: &str = "PROTOCOL_FIRST_SEED";
 
 /// Runs a scenario with seeds from 0 up, with all rules. The environment variable `PROTOCOL_SEEDS` overrides the number
-/// of seeds.
+/// of seeds, and `PROTOCOL_FIRST_SEED` the first one.
 ///
 /// # Panics
 /// Panics if a property is violated. The message contains the seed and the end of the run's log.
 #[track_caller]
 pub fn assert_holds<S: Simulation>(seeds: u64, scenario: S::Scenario) {
-    let wanted = std::env::var(SEEDS_VARIABLE).ok();
-    let seeds = wanted.map_or(seeds, |number| number.parse().expect("PROTOCOL_SEEDS is a number"));
-    for seed in 0..seeds {
+    let number = |variable: &str| {
+        let value = std::env::var(variable).ok()?;
+        Some(value.parse::<u64>().unwrap_or_else(|_| panic!("{variable} must be a number")))
+    };
+    let first = number(FIRST_SEED_VARIABLE).unwrap_or(0);
+    for seed in first..first + number(SEEDS_VARIABLE).unwrap_or(seeds) {
         if let Err(violation) = S::new(seed, scenario).run() {
             let mut again = S::new(seed, scenario);
             again.story().lines = Some(Vec::new());
