@@ -43,14 +43,14 @@ impl Backend {
     }
 
     /// Describes a service that supports `Idempotency-Key`: it responds to a repeated call as it did before, and does
-    /// not execute it again. If it responds with status 425, 429 or 503, or to a repeated call with 409, the call is
-    /// sent again until there is another response.
+    /// not execute it again. If it responds with status 425, 429, 502, 503 or 504, or to a repeated call with 409, the
+    /// call is sent again until there is another response.
     pub fn idempotent(url: impl Into<String>) -> Self {
         Self::new(url, CopyHandling::Recognised)
     }
 
-    /// Describes a service that executes each copy of a call. Each call costs an additional write in Oarlock. If the
-    /// response is lost, the outcome of the call is [`Unknown`](crate::context::NoAnswer::Unknown).
+    /// Describes a service that executes each copy of a call. If the response is lost, or has status 502 or
+    /// 504, the outcome of the call is [`Unknown`](crate::context::NoAnswer::Unknown).
     pub fn plain(url: impl Into<String>) -> Self {
         Self::new(url, CopyHandling::Anew)
     }

@@ -42,6 +42,13 @@ pub(crate) struct CallerIdentity {
     pub(crate) token: Option<String>,
 }
 
+/// Reason why an acknowledgement has no response from a shim or a service.
+pub(crate) enum AcknowledgeError {
+    Send(SendOutcome),
+    /// A proxy has answered with an error of its own.
+    Proxy(String),
+}
+
 /// HTTP client with its connections.
 #[derive(Clone)]
 pub(crate) struct HttpCaller {
@@ -111,8 +118,7 @@ impl HttpCaller {
         };
         match self.send(request, backend.patience, BODY_BYTES_MAX).await {
             Ok(answer) if has_shim => {
-                let is_marked =
-                    answer.headers().contains_key(SHIM_VERSION) || answer.headers().contains_key(SHIM);
+                let is_marked = is_marked(answer.headers());
                 (from_shim(answer), is_marked)
             }
             Ok(answer) => (answered(answer), true),
@@ -128,7 +134,7 @@ impl HttpCaller {
         call: &CallId,
         is_whole: bool,
         token: Option<String>,
-    ) -> Result<HeaderMap, SendOutcome> {
+    ) -> Result<HeaderMap, AcknowledgeError> {
         let CallId { service, key, request, .. } = call;
         let (service, key, request) = (encode_part(service), encode_part(key), encode_part(request));
         let whole = format!("{}/oarlock/calls/{service}/{key}/{request}", backend.url);
@@ -137,9 +143,15 @@ impl HttpCaller {
         if let Some(token) = token {
             request = request.header(TOKEN, token);
         }
+        let request = request.body(Body::empty());
         let request =
-            request.body(Body::empty()).map_err(|error| SendOutcome::Misconfigured(error.to_string()))?;
-        Ok(self.send(request, backend.patience, BODY_BYTES_MAX).await?.into_parts().0.headers)
+            request.map_err(|error| AcknowledgeError::Send(SendOutcome::Misconfigured(error.to_string())))?;
+        let answer =
+            self.send(request, backend.patience, BODY_BYTES_MAX).await.map_err(AcknowledgeError::Send)?;
+        match proxy_error(&answer) {
+            Some(why) => Err(AcknowledgeError::Proxy(why)),
+            None => Ok(answer.into_parts().0.headers),
+        }
     }
 }
 
@@ -185,12 +197,27 @@ fn standard_method(method: &Method) -> Method {
     same.unwrap_or(method).clone()
 }
 
-/// Interprets a response that came through a shim. It is the backend's response, unless a header says that it is the
-/// shim's own.
-fn from_shim(answer: http::Response<bytes::Bytes>) -> SendOutcome {
+/// Returns whether a shim has marked a response with these headers.
+pub(crate) fn is_marked(headers: &HeaderMap) -> bool {
+    headers.contains_key(SHIM_VERSION) || headers.contains_key(SHIM)
+}
+
+/// Describes the error if a response comes from a proxy before the shim, such as a load balancer. The shim may be down,
+/// or may have forwarded the call.
+fn proxy_error(answer: &http::Response<bytes::Bytes>) -> Option<String> {
+    let status = answer.status().as_u16();
+    let is_from_proxy = (502..=504).contains(&status) && !is_marked(answer.headers());
+    is_from_proxy.then(|| format!("a proxy before the shim answers with status {status}"))
+}
+
+/// Interprets a response from a shim's address. It is the backend's response, unless it is the shim's own or a proxy's.
+pub(crate) fn from_shim(answer: http::Response<bytes::Bytes>) -> SendOutcome {
     #[derive(Deserialize)]
     struct ErrorBody {
         error: String,
+    }
+    if let Some(why) = proxy_error(&answer) {
+        return SendOutcome::Broken(why);
     }
     let Some(word) = answer.headers().get(SHIM).map(HeaderValue::as_bytes) else { return answered(answer) };
     let said = serde_json::from_slice(answer.body()).map(|ErrorBody { error }| error);
@@ -258,6 +285,17 @@ mod tests {
         let own = http::Response::builder().status(502).header(SHIM_VERSION, "1").body("down".into());
         let own = from_shim(own.expect("an answer"));
         assert_eq!(own, SendOutcome::Answered(Response::new(502, [], "down".into())));
+    }
+
+    #[test]
+    fn the_error_of_a_proxy_before_a_shim_is_an_interruption() {
+        let unmarked = |status: u16| {
+            from_shim(http::Response::builder().status(status).body("nginx".into()).expect("an answer"))
+        };
+        for status in [502, 503, 504] {
+            assert!(matches!(unmarked(status), SendOutcome::Broken(_)), "{status}");
+        }
+        assert!(matches!(unmarked(500), SendOutcome::Answered(_)));
     }
 
     #[test]

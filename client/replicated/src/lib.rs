@@ -26,6 +26,7 @@ mod process_runtime;
 mod records;
 mod remote;
 pub mod service;
+mod service_keys;
 pub mod shim;
 mod shim_lookup;
 #[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]

@@ -1,5 +1,5 @@
-//! Interface for operators of a replicated service: lists requests that are not completed, with the reasons, and ends
-//! them.
+//! Interface for operators of a replicated service: lists requests that are not completed, with the reasons, and
+//! retries or ends them.
 //!
 //! ```no_run
 //! # use oarlock_replicated::operator::ServiceOperator;
@@ -55,6 +55,15 @@ pub struct OpenRequest {
     pub reason: String,
 }
 
+/// Open request with its position among those of its key.
+struct ListedRequest {
+    request: OpenRequest,
+    /// Revision that stored the request.
+    revision: u64,
+    /// True if later requests of the key wait for this one.
+    holds_key: bool,
+}
+
 /// State of an open request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RequestState {
@@ -64,7 +73,8 @@ pub enum RequestState {
     Failing,
     /// The request waits until an operator enters the outcome of a call.
     Unknown(UnknownCall),
-    /// The handler was changed and does not match the request's journal. The request waits for a version that does.
+    /// The handler was changed and does not match the request's journal. The request waits for a version that does, and
+    /// later requests of its key wait for it, unless the service is interleaved.
     SetAside,
 }
 
@@ -128,17 +138,18 @@ impl ServiceOperator {
             from = [&last.key[..], b"\0"].concat();
             found.extend(page.records.iter().filter_map(|record| self.open_request(record, &waits)));
         }
-        found.sort_by_key(|(revision, _)| *revision);
-        Ok(with_predecessors(found.into_iter().map(|(_, request)| request).collect()))
+        found.sort_by_key(|listed| listed.revision);
+        Ok(with_predecessors(found))
     }
 
-    fn open_request(&self, record: &KeyValue, waits: &KeySnapshot) -> Option<(u64, OpenRequest)> {
+    fn open_request(&self, record: &KeyValue, waits: &KeySnapshot) -> Option<ListedRequest> {
         let name = key_text(record);
         let (key, id) = name.strip_prefix(&self.keys.requests())?.split_once('/')?;
         let (key, id) = (decode_part(key)?, decode_part(id)?);
         let request: RequestRecord = records::read(&record.value)?;
         let wait = waits.get(&self.keys.wait(&key, &id));
         let wait = wait.and_then(|found| records::read::<WaitRecord>(&found.value));
+        let holds_key = request.aside.is_none() || request.holds_key;
         let (since, state, reason) = match (request.aside, wait) {
             (Some(aside), _) => {
                 let since = request.aside_at.unwrap_or(request.at);
@@ -157,7 +168,8 @@ impl ServiceOperator {
         };
         let since = UNIX_EPOCH + Duration::from_micros(since);
         let handler = request.handler;
-        Some((record.create_revision, OpenRequest { key, id, handler, since, state, reason }))
+        let request = OpenRequest { key, id, handler, since, state, reason };
+        Some(ListedRequest { request, revision: record.create_revision, holds_key })
     }
 
     /// Ends a request with an error, which is then the reply for its client. The next request with the same key begins
@@ -173,6 +185,33 @@ impl ServiceOperator {
         }
         let reply = Failed::new(status, error).reply();
         operator::end(&self.environment, &self.keys, (key, id), &reply).await
+    }
+
+    /// Lets a request that is set aside run again, within seconds. If the handler still does not match its journal, the
+    /// request is set aside again. Returns `false` if the request is not set aside.
+    ///
+    /// A release before 0.6 did not record a call before it was sent. A request of such a release therefore waits for the
+    /// version of the handler that began it. This function allows a higher version, too, so check first that the call
+    /// after its last recorded one was not made, or is the same in that version.
+    ///
+    /// # Errors
+    /// [`Error`] if Oarlock refuses or does not answer.
+    pub async fn retry(&self, key: &str, id: &str) -> Result<bool, Error> {
+        operator::retry(&self.environment, &self.keys, (key, id)).await
+    }
+
+    /// [Retries](Self::retry) all requests that are set aside, and returns them.
+    ///
+    /// # Errors
+    /// [`Error`] if Oarlock refuses or does not answer. Some requests may have been retried then.
+    pub async fn retry_all(&self) -> Result<Vec<OpenRequest>, Error> {
+        let mut retried = Vec::new();
+        for request in self.requests().await? {
+            if request.state == RequestState::SetAside && self.retry(&request.key, &request.id).await? {
+                retried.push(request);
+            }
+        }
+        Ok(retried)
     }
 
     /// Enters the outcome of the call that a request waits for, if there is no shim in front of the called service. The
@@ -210,9 +249,9 @@ impl CallSettlement {
 }
 
 /// Adds the reason to requests that wait for an earlier request.
-fn with_predecessors(mut requests: Vec<OpenRequest>) -> Vec<OpenRequest> {
+fn with_predecessors(mut requests: Vec<ListedRequest>) -> Vec<OpenRequest> {
     let mut first: BTreeMap<String, String> = BTreeMap::new();
-    for request in requests.iter_mut().filter(|request| request.state != RequestState::SetAside) {
+    for ListedRequest { request, .. } in requests.iter_mut().filter(|listed| listed.holds_key) {
         match first.get(&request.key) {
             Some(before) if request.reason.is_empty() => {
                 request.reason = format!("{before:?} of the same key came before it");
@@ -221,7 +260,7 @@ fn with_predecessors(mut requests: Vec<OpenRequest>) -> Vec<OpenRequest> {
             None => drop(first.insert(request.key.clone(), request.id.clone())),
         }
     }
-    requests
+    requests.into_iter().map(|listed| listed.request).collect()
 }
 
 /// Returns a record's key as text.

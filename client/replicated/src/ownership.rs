@@ -6,17 +6,11 @@ use crate::records::SLOTS;
 use bytes::Bytes;
 use futures::StreamExt;
 use oarlock_client::pool::{Assignment, Member, Policy, Shards};
-use oarlock_client::{Client, Error, WatchEvent, WatchItem, prefix, wire};
+use oarlock_client::{Client, Error, Session, WatchEvent, WatchItem, prefix, wire};
 use oarlock_steps::KeySnapshot;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
-
-/// Maximum time that the move of a slot waits for running requests.
-const DRAIN: Duration = Duration::from_secs(20);
-/// Interval between checks whether the running requests have ended.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// Creates the service's pool, unless it exists. An existing pool is not changed, because an operator may have set
 /// another policy.
@@ -83,24 +77,67 @@ fn take(engine: &Arc<ReplicaEngine>, member: &Member, assignment: Assignment, ga
         }
         Assignment::Drain { shard, .. } => {
             gained.remove(&slot);
+            engine.close(slot);
             let engine = engine.clone();
             tokio::spawn(async move {
-                engine.close(slot);
-                let end = Instant::now() + DRAIN;
-                while engine.is_busy(slot) && Instant::now() < end {
-                    sleep(LOOK_EVERY).await;
+                // The pool leaves the slot with this replica until it is released, however long that takes.
+                engine.wait_for_calls(slot).await;
+                if engine.lost_if_closed(slot) {
+                    // The next owner continues the requests. If this fails, the slot is lost anyway.
+                    let _ = handle.release(shard).await;
                 }
-                // The next owner continues requests that are still running.
-                engine.lost_if_closed(slot);
-                let _ = handle.release(shard).await;
             });
         }
         Assignment::Cancelled { .. } | Assignment::CopyDropped { .. } => {}
     }
 }
 
-/// Runs all requests, in the order in which they were stored. Used by replicas that vote.
-pub(crate) async fn run_all(engine: Arc<ReplicaEngine>, client: Client) -> Result<(), Error> {
+/// Returns whether another replica can take the slots of this one.
+pub(crate) fn has_successor(pool: &wire::PoolInfo, instance: &str) -> bool {
+    let is_active =
+        |member: &&wire::PoolMember| member.session != 0 && member.state() == wire::PoolMemberState::Active;
+    pool.members.iter().filter(is_active).any(|member| member.instance != instance.as_bytes())
+}
+
+/// Begins no further step in any slot, and waits for the calls that cannot be repeated.
+pub(crate) async fn finish_calls(engine: &ReplicaEngine) {
+    (0..SLOTS).for_each(|slot| engine.close(slot));
+    for slot in 0..SLOTS {
+        engine.wait_for_calls(slot).await;
+    }
+}
+
+/// Announces this voter's versions, and runs all requests.
+pub(crate) async fn run_as_voter(engine: Arc<ReplicaEngine>, client: Client) -> Result<(), Error> {
+    // The announcement comes first. This voter retries requests that are set aside, and the others must then know that it
+    // has their version.
+    let mut session = announce(&engine, &client).await;
+    let announce_again = async {
+        loop {
+            session.lost().await;
+            session = announce(&engine, &client).await;
+        }
+    };
+    tokio::select! {
+        ended = run_all(&engine, &client) => ended,
+        never = announce_again => never,
+    }
+}
+
+/// Writes this voter's versions to a key of a new session. The application's session would not do, because a voter goes
+/// on when that has ended.
+async fn announce(engine: &ReplicaEngine, client: &Client) -> Session {
+    let (key, versions) = engine.announcement().expect("only voters announce their versions");
+    let announced = engine.until_done(|| async {
+        let session = client.session().open().await?;
+        session.announce(key.clone(), versions.clone()).await?;
+        Ok(session)
+    });
+    announced.await
+}
+
+/// Runs all requests, in the order in which they were stored.
+async fn run_all(engine: &Arc<ReplicaEngine>, client: &Client) -> Result<(), Error> {
     (0..SLOTS).for_each(|slot| engine.assigned(slot, 0));
     let requests = engine.keys.requests();
     let page = client.range(prefix(requests.clone())).keys_only().all().await?;

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use oarlock_client::Client;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// First and longest pause between attempts.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -28,6 +28,7 @@ pub(crate) struct ProcessRuntime {
     /// Name of this replica, if it votes.
     pub(crate) replica: Option<String>,
     pub(crate) report: ReportListener,
+    pub(crate) started: Instant,
 }
 
 /// Called service, with the connections to it.
@@ -55,6 +56,10 @@ impl ProcessRuntime {
 impl ReplicaRuntime for ProcessRuntime {
     fn random(&self) -> u64 {
         rand::random()
+    }
+
+    fn uptime(&self) -> Duration {
+        self.started.elapsed()
     }
 
     async fn pause(&self, attempt: u32) {

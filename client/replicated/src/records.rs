@@ -4,23 +4,25 @@
 //! ```text
 //! below the root of a service:
 //! requests/{key}/{id}          a request; its create revision determines its position in the order
-//! calls/{key}/{id}/{step}      hash and response of a call to another service; never changes
-//! attempts/{key}/{id}/{step}   hash of a call to a backend that cannot recognise repetitions, stored before it is sent;
-//!                              or of a transaction that the handler has given up
+//! attempts/{key}/{id}/{step}   hash of a call or of a transaction, stored before it begins
+//! calls/{key}/{id}/{step}      hash and outcome of the step, stored before the handler gets it; never changes
 //! state/{key}                  the service's state for the key
 //! replies/{key}/{id}           the reply, for a day; only a marker after it was acknowledged
 //! votes/{key}/{id}/{replica}   result of a replica, if replicas vote
+//! votes/{key}/{id}/{replica}/{step}
+//!                              the replica's vote on the attempt or on the outcome of a step
+//! voters/{replica}             versions of the handlers that a voter has; ends with its session
+//! clock                        running time of the service, from which the age of replies follows
 //! waits/{key}/{id}             reason why a request waits, if it has waited for some time
 //! ```
 //! Keys are distributed over the slots of a pool that has the same name as the root. The owner of a slot runs the
 //! requests of the slot's keys, and the token of the slot is the epoch.
 
-use crate::call::{CallId, encode_part};
+pub(crate) use crate::service_keys::ServiceKeys;
+
 use crate::json_text::JsonText;
 use crate::message::{Response, hex};
 use bytes::Bytes;
-use oarlock_client::Token;
-use oarlock_client::pool::{slot_name, slot_of};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -37,10 +39,10 @@ pub(crate) const BODY_BYTES_MAX: usize = 1536 * 1024 - 64 * 1024;
 pub(crate) type StateValues = BTreeMap<String, JsonText>;
 
 /// Record `requests/{key}/{id}`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RequestRecord {
     pub(crate) handler: String,
-    /// Version of the handler that runs the request first.
+    /// Version of the handler that runs the request first. If replicas vote, the only version that may run it.
     pub(crate) version: u32,
     /// Body in JSON, as the client has sent it.
     pub(crate) body: String,
@@ -53,6 +55,19 @@ pub(crate) struct RequestRecord {
     /// Time at which the request was set aside, in microseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) aside_at: Option<u64>,
+    /// True if the request was stored by a release that records each step before it begins: 0.6 or later.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) records_steps: bool,
+    /// True if an operator has allowed a higher version to continue a request that lacks `records_steps`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) allows_higher_version: bool,
+    /// True if the request holds its key while it is set aside. Releases before 0.6 drop this field when they set a
+    /// request aside, and go on with the next one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) holds_key: bool,
+    /// True if later requests of the key may have ended while this one was set aside. It never holds its key again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_overtaken: bool,
 }
 
 /// Difference between a handler and the journal of a request. The request waits for another version of the handler.
@@ -74,7 +89,8 @@ impl Display for HandlerMismatch {
         write!(
             f,
             "in step {step} its journal has \"{journal}\", but version {version} of the handler does \"{handler}\". \
-             It continues when a replica runs a version of the handler that matches its journal"
+             Deploy a version that matches its journal: it continues at the replica's next start, or after `oarlock \
+             work retry`"
         )
     }
 }
@@ -103,6 +119,13 @@ pub(crate) struct StepAction {
     pub(crate) exact: Option<String>,
 }
 
+impl StepAction {
+    /// Returns whether a handler's action is this recorded one. Releases before 0.3.0 recorded no `exact`.
+    pub(crate) fn is_repeated_by(&self, made: &Self) -> bool {
+        self.hash == made.hash && (self.exact.is_none() || self.exact == made.exact)
+    }
+}
+
 /// Result of a step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -129,17 +152,32 @@ pub(crate) struct AttemptRecord {
     /// True if the call went to a service that executes each copy. Then it may not be sent again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) once: bool,
-    /// True if an operator has found out that the call was not executed. Then it is sent again.
+    /// True if the call was not executed: each connection was refused, or an operator has found that out. Then the
+    /// handler may make the call again, or another one instead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) undone: bool,
     /// True if the handler gave up this transaction, and began a later step. Then it may never be committed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) dropped: bool,
+    /// Version of the handler. Releases before 0.6 do not write it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<u32>,
+    /// Digest that voters send with the call. A shim compares it, so it must stay the same if the version changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) digest: Option<String>,
 }
 
 impl AttemptRecord {
     pub(crate) fn new(made: StepAction) -> Self {
-        Self { made, reads: BTreeMap::new(), once: false, undone: false, dropped: false }
+        Self {
+            made,
+            reads: BTreeMap::new(),
+            once: false,
+            undone: false,
+            dropped: false,
+            version: None,
+            digest: None,
+        }
     }
 }
 
@@ -191,10 +229,39 @@ pub(crate) struct ReplyRecord {
 pub(crate) struct VoteRecord {
     /// Revision of the state on which the handler ran. Only votes on the same state can be compared.
     pub(crate) basis: u64,
+    /// Revision of the request's record, which names the handler's version. Releases before 0.6 do not write it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) request: Option<u64>,
     /// Digest of the state and of all steps of the handler.
     pub(crate) digest: String,
     /// Description for operators.
     pub(crate) what: String,
+}
+
+/// Record `votes/{key}/{id}/{replica}/{step}`. It must have no field `digest`, because releases before 0.6 would count it
+/// as a [`VoteRecord`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StepVoteRecord {
+    /// Revision of the state on which the handler runs.
+    pub(crate) basis: u64,
+    pub(crate) phase: StepPhase,
+    /// Hash of the record that the voter wants.
+    pub(crate) choice: String,
+}
+
+/// Record of a step on which replicas vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum StepPhase {
+    Attempt,
+    Outcome,
+}
+
+/// Record `voters/{replica}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct VoterRecord {
+    /// Versions by the name of the handler.
+    pub(crate) handlers: BTreeMap<String, Vec<u32>>,
 }
 
 /// Reply to a request, the same for every repetition.
@@ -211,6 +278,12 @@ impl RequestRecord {
     /// its JSON do not matter.
     pub(crate) fn is(&self, handler: &str, body: &str) -> bool {
         self.handler == handler && (self.body == body || same_form(&self.body) == same_form(body))
+    }
+
+    /// Returns the record of this request when it is no longer set aside.
+    pub(crate) fn retried(&self) -> Self {
+        assert!(self.aside.is_some(), "only a request that is set aside is retried");
+        Self { aside: None, aside_at: None, holds_key: false, is_overtaken: !self.holds_key, ..self.clone() }
     }
 
     /// Creates the record of this reply to the request.
@@ -253,99 +326,6 @@ pub(crate) fn read<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
     serde_json::from_slice(value).ok()
 }
 
-/// Keys of a service's records. Shims read these records, too.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ServiceKeys {
-    root: String,
-}
-
-impl ServiceKeys {
-    pub(crate) fn new(root: &str) -> Self {
-        Self { root: root.trim_end_matches('/').to_owned() }
-    }
-
-    /// Returns the keys of a service with the default root.
-    pub(crate) fn of_service(name: &str) -> Self {
-        Self::new(&format!("/replicated/{}", encode_part(name)))
-    }
-
-    /// Returns the name of the pool whose slots determine the owners of keys.
-    pub(crate) fn pool(&self) -> &str {
-        &self.root
-    }
-
-    /// Returns the token of a key's owner in an epoch. As a guard, it rejects the writes of all other replicas.
-    pub(crate) fn owner(&self, key: &str, epoch: u64) -> Token {
-        Token::of_shard(self.pool().to_owned(), slot_name(slot_of(key, SLOTS)), epoch)
-    }
-
-    pub(crate) fn requests(&self) -> String {
-        format!("{}/requests/", self.root)
-    }
-
-    /// Returns the prefix of all requests of a key.
-    pub(crate) fn requests_of(&self, key: &str) -> String {
-        format!("{}/requests/{}/", self.root, encode_part(key))
-    }
-
-    pub(crate) fn request(&self, key: &str, id: &str) -> String {
-        format!("{}/requests/{}/{}", self.root, encode_part(key), encode_part(id))
-    }
-
-    /// Returns the prefix of all calls of a request.
-    pub(crate) fn journal(&self, key: &str, id: &str) -> String {
-        format!("{}/calls/{}/{}/", self.root, encode_part(key), encode_part(id))
-    }
-
-    pub(crate) fn call(&self, call: &CallId) -> String {
-        format!("{}{:06}", self.journal(&call.key, &call.request), call.step)
-    }
-
-    /// Returns the prefix of all attempts of a request.
-    pub(crate) fn attempts(&self, key: &str, id: &str) -> String {
-        format!("{}/attempts/{}/{}/", self.root, encode_part(key), encode_part(id))
-    }
-
-    pub(crate) fn attempt(&self, call: &CallId) -> String {
-        format!("{}{:06}", self.attempts(&call.key, &call.request), call.step)
-    }
-
-    pub(crate) fn state(&self, key: &str) -> String {
-        format!("{}/state/{}", self.root, encode_part(key))
-    }
-
-    /// Returns the prefix of all votes on a request.
-    pub(crate) fn votes(&self, key: &str, id: &str) -> String {
-        format!("{}/votes/{}/{}/", self.root, encode_part(key), encode_part(id))
-    }
-
-    pub(crate) fn vote(&self, key: &str, id: &str, replica: &str) -> String {
-        format!("{}{}", self.votes(key, id), encode_part(replica))
-    }
-
-    /// Returns the prefix of the wait records of all requests.
-    pub(crate) fn waits(&self) -> String {
-        format!("{}/waits/", self.root)
-    }
-
-    /// Returns the prefix of the wait records of a key's requests.
-    pub(crate) fn waits_of(&self, key: &str) -> String {
-        format!("{}/waits/{}/", self.root, encode_part(key))
-    }
-
-    pub(crate) fn wait(&self, key: &str, id: &str) -> String {
-        format!("{}{}", self.waits_of(key), encode_part(id))
-    }
-
-    pub(crate) fn replies(&self) -> String {
-        format!("{}/replies/", self.root)
-    }
-
-    pub(crate) fn reply(&self, key: &str, id: &str) -> String {
-        format!("{}/replies/{}/{}", self.root, encode_part(key), encode_part(id))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -366,10 +346,7 @@ mod tests {
             handler: "buy".into(),
             version: 1,
             body: body.into(),
-            at: 1,
-            seed: 1,
-            aside: None,
-            aside_at: None,
+            ..RequestRecord::default()
         };
         let reply = || HandlerReply { status: 200, body: "1".into() };
         let forms = [r#"{"a":1,"b":2.5}"#, r#"{"b": 2.50, "a": 1}"#];
@@ -382,13 +359,5 @@ mod tests {
         // Release 0.2.0 stores only the hash of the text.
         let earlier = ReplyRecord { value: String::new(), ..request(forms[1]).replied(1, reply(), None) };
         assert!(earlier.is_for("buy", forms[1]));
-    }
-
-    #[test]
-    fn steps_are_in_the_order_of_their_keys() {
-        let keys = ServiceKeys::new("/s/");
-        let call = |step| CallId { service: "s".into(), key: "a/b".into(), request: "r".into(), step };
-        assert!(keys.call(&call(9)) < keys.call(&call(10)));
-        assert_eq!(keys.call(&call(9)), "/s/calls/a%2Fb/r/000009");
     }
 }

@@ -12,6 +12,17 @@
 //! {"reply": "payment 7", "state": {"orders": 4}}
 //! {"error": "no such article", "status": 404}
 //! ```
+//!
+//! Responses come without their calls, so a program that was replaced meanwhile would take them for responses to other
+//! calls. Therefore no answer is acted on until the program has confirmed the earlier calls:
+//!
+//! * Each request has the header `Oarlock-Protocol: 2`. The program may then add `made` to its answer: the calls for
+//!   which it has used responses.
+//! * A program that does not is asked for its previous step again. This misses a change of a still earlier step, and
+//!   two versions that answer in turn.
+//!
+//! If the program does not confirm a call, the handler runs again from its beginning. The engine compares that replay
+//! with the journal, as for any handler, and sets the request aside if they differ.
 
 use crate::backend::shown;
 use crate::caller::HttpCaller;
@@ -22,7 +33,9 @@ use crate::failed::{Failed, Result};
 use crate::json_text::{JsonText, rounded, sorted, with_numbers};
 use crate::message::{Request, Response, ResponseBody, shortened};
 use crate::records::{BODY_BYTES_MAX, StateValues};
+use async_trait::async_trait;
 use axum::body::Body;
+use bytes::Bytes;
 use http::{Method, StatusCode, header};
 use oarlock_client::milliseconds::to_unix_ms;
 use oarlock_tls::Tls;
@@ -34,8 +47,33 @@ use std::time::Duration;
 
 /// Number of bits of a random number that every language can read exactly.
 const RANDOM_BITS: u32 = 53;
-/// Maximum size of a program's response in bytes. It allows for a reply and a state of maximum size, or for calls.
+/// Maximum size of a program's first response in bytes. It allows for a reply and a state of maximum size, or for calls.
 const ANSWER_BYTES_MAX: usize = 16 * BODY_BYTES_MAX;
+/// Header that tells a program that it may send `made`. Releases before 0.6 refuse that field.
+const PROTOCOL: (&str, &str) = ("oarlock-protocol", "2");
+
+/// Rule of the protocol. Each has a test that leaves the rule out and must then find an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProgramRule {
+    /// The calls in `made` are compared with those that were made.
+    CompareMade,
+    /// A program that sends no `made` is asked for its previous step again.
+    AskAgain,
+}
+
+oarlock_steps::switchable!(ProgramRule);
+
+/// Connection to a program.
+#[async_trait]
+pub(crate) trait ProgramEndpoint: Send + Sync {
+    /// Sends a question, and returns the answer, which may have at most `bytes_max` bytes. Both are JSON.
+    async fn ask(&self, question: Vec<u8>, bytes_max: usize) -> std::result::Result<Bytes, ProgramError>;
+
+    /// Returns the name of the program in messages.
+    fn name(&self) -> String {
+        "the program".to_owned()
+    }
+}
 
 /// Address of a handler's program, and the timeout for its responses.
 #[derive(Clone)]
@@ -45,8 +83,14 @@ pub(crate) struct RemoteProgram {
     pub(crate) tls: Tls,
 }
 
+/// Program that is asked over HTTP.
+struct HttpProgram {
+    settings: RemoteProgram,
+    caller: HttpCaller,
+}
+
 /// Reason why a program has returned no next step.
-enum ProgramError {
+pub(crate) enum ProgramError {
     /// Temporary: the program may be corrected, and is asked again.
     Again(String),
     /// Permanent: the response is too large, and would be so again.
@@ -54,7 +98,7 @@ enum ProgramError {
 }
 
 /// Request to the program.
-#[derive(Serialize)]
+#[derive(Clone, Copy, Serialize)]
 struct ProgramRequest<'a> {
     handler: &'a str,
     key: &'a str,
@@ -65,9 +109,19 @@ struct ProgramRequest<'a> {
     random: u64,
     /// Client's request, unchanged.
     request: &'a RawValue,
-    state: StateValues,
+    state: &'a StateValues,
     /// Responses to all calls so far, in the order of the calls.
+    responses: &'a [ProgramCallResult],
+}
+
+/// Calls that one run has made for a program.
+#[derive(Default)]
+struct CallHistory {
+    /// Backend and request of each call.
+    calls: Vec<(String, Request)>,
     responses: Vec<ProgramCallResult>,
+    /// Index of the first call that the program has asked for in its previous answer.
+    previous: usize,
 }
 
 /// Result of a call. Its field names show which variant it is.
@@ -90,6 +144,8 @@ struct ProgramResponse {
     state: Option<StateValues>,
     error: Option<String>,
     status: Option<u16>,
+    /// Calls for which the program has used responses, in their order.
+    made: Option<Vec<ProgramCall>>,
 }
 
 /// Call that the program wants to make.
@@ -132,47 +188,45 @@ where
     T::deserialize(from).map(Some)
 }
 
+/// Creates a handler that asks a program over HTTP for each step.
+pub(crate) fn handler(name: String, settings: RemoteProgram) -> HandlerFunction {
+    let caller = HttpCaller::new(&settings.tls, false);
+    handler_with(name, Arc::new(HttpProgram { settings, caller }))
+}
+
 /// Creates a handler that asks a program for each step.
-pub(crate) fn handler(name: String, program: RemoteProgram) -> HandlerFunction {
-    let (name, caller): (Arc<str>, HttpCaller) = (name.into(), HttpCaller::new(&program.tls, false));
+pub(crate) fn handler_with(name: String, program: Arc<dyn ProgramEndpoint>) -> HandlerFunction {
+    let name: Arc<str> = name.into();
     Arc::new(move |ctx, body| {
-        let (name, caller, program) = (name.clone(), caller.clone(), program.clone());
-        Box::pin(async move { run(&name, &caller, &program, &ctx, &body).await })
+        let (name, program) = (name.clone(), program.clone());
+        Box::pin(async move { run(&name, &*program, &ctx, &body).await })
     })
 }
 
-async fn run(
-    name: &str,
-    caller: &HttpCaller,
-    program: &RemoteProgram,
-    ctx: &Ctx,
-    body: &str,
-) -> Result<String> {
-    let now_unix_ms = to_unix_ms(ctx.now());
-    let mut question = ProgramRequest {
+async fn run(name: &str, program: &dyn ProgramEndpoint, ctx: &Ctx, body: &str) -> Result<String> {
+    let state_before = ctx.run.values();
+    let first_question = ProgramRequest {
         handler: name,
         key: ctx.key(),
         id: ctx.request_id(),
-        now_unix_ms,
+        now_unix_ms: to_unix_ms(ctx.now()),
         random: ctx.random() >> (u64::BITS - RANDOM_BITS),
         request: serde_json::from_str(body)?,
-        state: ctx.run.values(),
-        responses: Vec::new(),
+        state: &state_before,
+        responses: &[],
     };
+
+    let mut history = CallHistory::default();
     loop {
-        let next = ask(caller, program, &question).await.map_err(|said| match said {
-            ProgramError::Again(why) => Failed::again(format!(
-                "the program at {} does not say what to do: {why}",
-                shown(&program.url)
-            )),
-            ProgramError::TooLarge(why) => {
-                Failed::new(500, format!("the program's answer is too large: {why}"))
-            }
-        })?;
-        match next {
+        match next_step(program, first_question, &history).await? {
             ProgramResponse { calls: Some(calls), .. } => {
+                history.previous = history.calls.len();
                 for call in calls {
-                    question.responses.push(call.make(ctx).await?);
+                    // An invalid call is a mistake in the program, which can be corrected.
+                    let request = call.request().map_err(Failed::again)?;
+                    let result = ctx.call(&call.backend, request.clone()).await;
+                    history.calls.push((call.backend, request));
+                    history.responses.push(ProgramCallResult::from(result));
                 }
             }
             ProgramResponse { error: Some(error), status, .. } => {
@@ -180,7 +234,7 @@ async fn run(
             }
             ProgramResponse { reply, state, .. } => {
                 if let Some(state) = state {
-                    replace(ctx, &question.state, state);
+                    replace(ctx, &state_before, state);
                 }
                 return Ok(reply.map_or_else(|| "null".to_owned(), |reply| reply.as_str().to_owned()));
             }
@@ -188,29 +242,98 @@ async fn run(
     }
 }
 
-/// Sends one request to the program.
-async fn ask(
-    caller: &HttpCaller,
-    program: &RemoteProgram,
-    question: &ProgramRequest<'_>,
-) -> std::result::Result<ProgramResponse, ProgramError> {
-    let again = ProgramError::Again;
-    let body = serde_json::to_vec(question).map_err(|error| again(error.to_string()))?;
-    let request = http::Request::post(&program.url).header(header::CONTENT_TYPE, "application/json");
-    let request = request.body(Body::from(body)).map_err(|error| again(error.to_string()))?;
-    let sent = caller.send(request, program.patience, ANSWER_BYTES_MAX).await;
-    let answer = sent.map_err(|sent| match sent {
-        SendOutcome::TooLarge(why) => ProgramError::TooLarge(why),
-        SendOutcome::Unreached(why) | SendOutcome::Broken(why) => again(why),
-        other => again(format!("{other:?}")),
-    })?;
-    let said = || shortened(&String::from_utf8_lossy(answer.body()));
-    if answer.status() != StatusCode::OK {
-        return Err(again(format!("status {}, {:?}", answer.status().as_u16(), said())));
+/// Asks a program for its next step, and has it confirm the calls that the step builds on.
+async fn next_step(
+    program: &dyn ProgramEndpoint,
+    first_question: ProgramRequest<'_>,
+    history: &CallHistory,
+) -> Result<ProgramResponse> {
+    let CallHistory { calls, responses, previous } = history;
+    assert_eq!(calls.len(), responses.len(), "the program is asked only when every call has its result");
+    let mut next = ask(program, ProgramRequest { responses, ..first_question }).await?;
+
+    let difference = match next.made.take() {
+        Some(made) if ProgramRule::CompareMade.holds() => first_difference(calls, &made),
+        // This question comes second. If the program is replaced at any time before the answer above, then the new
+        // program answers here, too.
+        None if !calls.is_empty() && ProgramRule::AskAgain.holds() => {
+            let question = ProgramRequest { responses: &responses[..*previous], ..first_question };
+            let repeated = ask(program, question).await?.calls.unwrap_or_default();
+            first_difference(&calls[*previous..], &repeated).map(|index| previous + index)
+        }
+        Some(_) | None => None,
+    };
+
+    match difference {
+        None => Ok(next),
+        Some(step) => Err(Failed::again(format!(
+            "{} does not confirm its call in step {step}: it was replaced, is not deterministic, or has a mistake in \
+             `made`",
+            program.name()
+        ))),
     }
-    let next = serde_json::from_slice(answer.body()).map_err(|error| error.to_string());
+}
+
+/// Returns the first index at which the calls that a program names differ from those that were made.
+fn first_difference(made: &[(String, Request)], named: &[ProgramCall]) -> Option<usize> {
+    let is_same = |index: &usize| match (made.get(*index), named.get(*index)) {
+        (Some((backend, request)), Some(call)) => {
+            *backend == call.backend && call.request().is_ok_and(|other| other == *request)
+        }
+        _ => false,
+    };
+    (0..made.len().max(named.len())).find(|index| !is_same(index))
+}
+
+/// Sends one question to a program, and reads its answer.
+async fn ask(program: &dyn ProgramEndpoint, question: ProgramRequest<'_>) -> Result<ProgramResponse> {
+    let no_step = |why: String| Failed::again(format!("{} does not say what to do: {why}", program.name()));
+
+    // In `made`, an answer repeats the calls of all earlier answers.
+    let bytes_max = ANSWER_BYTES_MAX.saturating_mul(question.responses.len() + 1);
+    let answer = match program.ask(serde_json::to_vec(&question)?, bytes_max).await {
+        Ok(answer) => answer,
+        Err(ProgramError::Again(why)) => return Err(no_step(why)),
+        Err(ProgramError::TooLarge(why)) => {
+            return Err(Failed::new(500, format!("the program's answer is too large: {why}")));
+        }
+    };
+
+    let next = serde_json::from_slice(&answer).map_err(|error| error.to_string());
     let next = next.and_then(|next: ProgramResponse| next.check().map_err(str::to_owned));
-    next.map_err(|why| again(format!("{why}, in {:?}", said())))
+    next.map_err(|why| no_step(format!("{why}, in {:?}", excerpt(&answer))))
+}
+
+/// Returns the beginning of a program's answer, for a message.
+fn excerpt(answer: &[u8]) -> String {
+    shortened(&String::from_utf8_lossy(answer))
+}
+
+#[async_trait]
+impl ProgramEndpoint for HttpProgram {
+    async fn ask(&self, question: Vec<u8>, bytes_max: usize) -> std::result::Result<Bytes, ProgramError> {
+        let request = http::Request::post(&self.settings.url)
+            .header(header::CONTENT_TYPE, "application/json")
+            .header(PROTOCOL.0, PROTOCOL.1)
+            .body(Body::from(question))
+            .map_err(|error| ProgramError::Again(error.to_string()))?;
+
+        let sent = self.caller.send(request, self.settings.patience, bytes_max).await;
+        let answer = sent.map_err(|sent| match sent {
+            SendOutcome::TooLarge(why) => ProgramError::TooLarge(why),
+            SendOutcome::Unreached(why) | SendOutcome::Broken(why) => ProgramError::Again(why),
+            other => ProgramError::Again(format!("{other:?}")),
+        })?;
+        if answer.status() != StatusCode::OK {
+            let why = format!("status {}, {:?}", answer.status().as_u16(), excerpt(answer.body()));
+            return Err(ProgramError::Again(why));
+        }
+        Ok(answer.into_body())
+    }
+
+    fn name(&self) -> String {
+        format!("the program at {}", shown(&self.settings.url))
+    }
 }
 
 impl ProgramResponse {
@@ -230,16 +353,6 @@ impl ProgramResponse {
 }
 
 impl ProgramCall {
-    /// Makes the call. An invalid call is a mistake in the program, which can be corrected.
-    async fn make(self, ctx: &Ctx) -> Result<ProgramCallResult> {
-        let request = self.request().map_err(Failed::again)?;
-        Ok(match ctx.call(&self.backend, request).await {
-            Ok(response) => ProgramCallResult::of(response),
-            Err(NoAnswer::Unknown(unknown)) => ProgramCallResult::Unknown { unknown },
-            Err(NoAnswer::Refused(refused)) => ProgramCallResult::Refused { refused },
-        })
-    }
-
     fn request(&self) -> std::result::Result<Request, String> {
         let Self { method, path, headers, json, body, .. } = self;
         let default = if json.is_some() || body.is_some() { Method::POST } else { Method::GET };
@@ -268,10 +381,15 @@ impl ProgramCall {
     }
 }
 
-impl ProgramCallResult {
-    fn of(response: Response) -> Self {
-        let Response { status, headers, body } = response;
-        Self::Response { status, headers, body: ResponseBody(body) }
+impl From<std::result::Result<Response, NoAnswer>> for ProgramCallResult {
+    fn from(result: std::result::Result<Response, NoAnswer>) -> Self {
+        match result {
+            Ok(Response { status, headers, body }) => {
+                Self::Response { status, headers, body: ResponseBody(body) }
+            }
+            Err(NoAnswer::Unknown(unknown)) => Self::Unknown { unknown },
+            Err(NoAnswer::Refused(refused)) => Self::Refused { refused },
+        }
     }
 }
 
@@ -286,10 +404,75 @@ fn replace(ctx: &Ctx, before: &StateValues, after: StateValues) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::executor::block_on;
+    use oarlock_steps::testing::LeaveOut;
+    use serde_json::{Value, json};
 
     fn next(text: &str) -> std::result::Result<ProgramResponse, String> {
         let next: ProgramResponse = serde_json::from_str(text).map_err(|error| error.to_string())?;
         next.check().map_err(str::to_owned)
+    }
+
+    /// Program that calls these paths one after another, and then replies.
+    struct PathsProgram {
+        paths: &'static [&'static str],
+        sends_made: bool,
+    }
+
+    #[async_trait]
+    impl ProgramEndpoint for PathsProgram {
+        async fn ask(&self, question: Vec<u8>, _: usize) -> std::result::Result<Bytes, ProgramError> {
+            let question: Value = serde_json::from_slice(&question).expect("JSON");
+            let answered = question["responses"].as_array().expect("a list").len();
+            let mut calls = self.paths.iter().map(|path| json!({ "backend": "bank", "path": path }));
+            let made: Vec<Value> = calls.by_ref().take(answered).collect();
+            let mut answer = calls.next().map_or(json!({ "reply": 1 }), |call| json!({ "calls": [call] }));
+            if self.sends_made {
+                answer["made"] = made.into();
+            }
+            Ok(answer.to_string().into())
+        }
+    }
+
+    /// Returns whether a program may go on after another one has called `/check` and `/pay`.
+    fn goes_on(paths: &'static [&'static str], sends_made: bool) -> bool {
+        let history = CallHistory {
+            calls: ["/check", "/pay"].map(|path| ("bank".to_owned(), Request::get(path))).into(),
+            responses: [(); 2].map(|()| Ok(Response::default()).into()).into(),
+            previous: 1,
+        };
+        let question = ProgramRequest {
+            handler: "buy",
+            key: "anna",
+            id: "1",
+            now_unix_ms: 0,
+            random: 0,
+            request: RawValue::NULL,
+            state: &StateValues::default(),
+            responses: &[],
+        };
+        let next = block_on(next_step(&PathsProgram { paths, sends_made }, question, &history));
+        next.inspect_err(|failed| assert!(failed.again.is_some(), "the replay decides")).is_ok()
+    }
+
+    #[test]
+    fn a_replaced_program_goes_on_only_if_it_confirms_the_calls() {
+        for sends_made in [false, true] {
+            assert!(goes_on(&["/check", "/pay"], sends_made));
+            assert!(goes_on(&["/check", "/pay", "/ship"], sends_made), "a later step may change");
+            assert!(!goes_on(&["/check", "/reserve", "/pay"], sends_made), "it would pay again");
+            assert!(!goes_on(&["/check"], sends_made), "its reply would ignore the payment");
+        }
+        assert!(!goes_on(&["/other", "/pay"], true), "`made` also shows a change of an earlier step");
+    }
+
+    #[test]
+    fn caught_believing_a_replaced_program() {
+        for (rule, sends_made) in [(ProgramRule::AskAgain, false), (ProgramRule::CompareMade, true)] {
+            ProgramRule::leave_out(&[rule]);
+            assert!(goes_on(&["/check", "/reserve", "/pay"], sends_made), "{rule:?}");
+        }
+        ProgramRule::leave_out(&[]);
     }
 
     #[test]
@@ -314,11 +497,11 @@ mod tests {
     #[test]
     fn responses_are_told_apart_by_their_fields() {
         let response = |body: &'static [u8]| {
-            ProgramCallResult::of(Response {
+            ProgramCallResult::from(Ok(Response {
                 status: 200,
                 headers: vec![("a".into(), "b".into())],
                 body: body.into(),
-            })
+            }))
         };
         let told = [
             response(b"paid"),

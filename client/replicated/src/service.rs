@@ -13,12 +13,15 @@
 //! * Requests with the same key run one after another, in the order in which they were stored. Requests with different
 //!   keys run concurrently.
 //! * A call, a reply or a database commit is sent only after the log contains everything that it depends on.
+//! * Each step is recorded before it begins, and its outcome before the handler gets it. So a deployment never repeats a
+//!   step, and never ends a request without one that was made.
 //!
 //! # Failure model
 //! * Handlers may run more than once, so they must do the same each time; see [`Ctx`].
 //! * Replies are kept for a day. Requests may not be repeated after that.
-//! * If a handler was changed and does not match the journal of a request any more, the request is set aside until a
-//!   replica with a matching version owns the key.
+//! * If a handler was changed and does not match the journal of a request any more, the request is set aside, and later
+//!   requests of its key wait. It is retried when a replica starts or gains the key, and by
+//!   [`ServiceOperator::retry`](crate::operator::ServiceOperator::retry).
 //! * While Oarlock is unavailable, no request begins, and clients get no replies that are not stored.
 //!
 //! ```no_run
@@ -47,6 +50,7 @@
 use crate::backend::Backend;
 use crate::caller::HttpCaller;
 use crate::context::Ctx;
+use crate::core::age::AgeClock;
 use crate::core::{HandlerFunction, ReplicaEngine, Voter};
 use crate::door::{self, ServiceDoor};
 use crate::failed::{Failed, Result as Handled};
@@ -64,7 +68,7 @@ use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -73,12 +77,13 @@ use tokio::task::JoinSet;
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Default timeout for the next step of a program in another language.
 const THINKING: Duration = Duration::from_secs(60);
-/// Maximum time that a stopping replica takes to hand over its keys.
+/// Maximum time that a stopping replica takes to hand over its keys, besides waiting for calls.
 const HAND_OVER: Duration = Duration::from_secs(30);
 /// Timeout for checking whether Oarlock responds.
 const IS_THERE: Duration = Duration::from_secs(3);
 /// Interval between searches for old replies.
 const SWEEP_EVERY: Duration = Duration::from_secs(600);
+const FIRST_SWEEP: Duration = Duration::from_secs(60);
 
 /// Builder of a replica.
 #[must_use = "nothing happens until `start` is awaited"]
@@ -142,8 +147,8 @@ impl Service {
     }
 
     /// Adds a version of a handler. New requests are run by the highest version. A request that another version has
-    /// begun is continued by that version, if this replica has it. Use a higher number whenever you change the calls
-    /// that a handler makes.
+    /// begun is continued by that version if this replica has it, and otherwise by the highest, as long as that makes the
+    /// recorded steps. Use a higher number whenever you change the calls that a handler makes.
     pub fn version<I, O, F, Fut>(mut self, name: impl Into<String>, version: u32, handler: F) -> Self
     where
         I: DeserializeOwned + Send + 'static,
@@ -232,7 +237,7 @@ impl Service {
     }
 
     /// Allows other handlers to run for the same key while a handler waits for a call. What a handler does between two
-    /// calls is still atomic, but the state may change during a call. Each call then needs a write in Oarlock.
+    /// calls is still atomic, but the state may change during a call. A request that is set aside holds up no other.
     pub fn interleaved(mut self) -> Self {
         self.is_interleaved = true;
         self
@@ -247,15 +252,15 @@ impl Service {
 
     /// Makes all `replicas` replicas run every request, and vote: calls and replies are sent only if a majority agrees
     /// on them. A replica with another result stops, and reports the difference. All backends need shims that are
-    /// configured with the number of replicas. Each request needs a write of each replica. This protects against
-    /// faults, not against attackers.
+    /// configured with the number of replicas. Each request needs a write of each replica, and so do the attempt and the
+    /// outcome of each step. This protects against faults, not against attackers.
     ///
-    /// Give the backends [`wait_if_unknown`](crate::Backend::wait_if_unknown). Otherwise a late replica may learn the
-    /// outcome of a call that was unknown to the others, and be outvoted. A slow replica skips requests that the others
-    /// have finished, so its difference may go unnoticed.
+    /// A request runs on the highest version that a majority has; a replica without that version abstains. So give
+    /// changed code a new [`version`](Self::version): under the same number, it looks like a fault. A slow replica skips
+    /// requests that the others have finished, so its difference may go unnoticed.
     ///
-    /// Make a request's calls one after another. The vote on a call covers the responses so far, so a concurrent call
-    /// that is repeated looks like another one, and its request is set aside.
+    /// Make a request's calls one after another. The vote on a call covers the responses so far, so replicas may not
+    /// agree on a concurrent call.
     pub fn vote(mut self, replicas: usize) -> Self {
         self.voters = Some(replicas);
         self
@@ -296,15 +301,17 @@ impl Service {
         let (session, is_voter) = (Arc::new(self.session.clone()), self.voters.is_some());
         let (client, patience) = (session.client().clone(), self.patience);
         let caller = HttpCaller::new(&self.replicas_tls, false);
+        let longest_call = self.backends.values().map(|backend| backend.patience).max().unwrap_or_default();
         let engine = Arc::new(self.engine(&instance, Arc::downgrade(&session)));
         let mut tasks = JoinSet::new();
         let (mut member, mut routes) = (None, None);
         if is_voter {
-            tasks.spawn(ownership::run_all(engine.clone(), client));
+            tasks.spawn(ownership::run_as_voter(engine.clone(), client));
         } else {
             let pool = engine.keys.pool().to_owned();
             ownership::create_pool(&client, &pool).await?;
-            let joined = session.pool(pool.clone()).join(instance).address(advertised).start().await?;
+            let joined =
+                session.pool(pool.clone()).join(instance.clone()).address(advertised).start().await?;
             member = Some(joined.handle());
             routes = Some(client.pool(pool).routes().await?);
             tasks.spawn(ownership::follow(engine.clone(), joined));
@@ -315,7 +322,7 @@ impl Service {
             ended.map_err(|error| Error::Invalid { message: format!("cannot listen any more: {error}") })
         });
         tasks.spawn(sweep(engine.clone()));
-        Ok(Running { engine, address, member, tasks, session })
+        Ok(Running { engine, address, member, instance, longest_call, tasks, session })
     }
 
     fn add_programs(&mut self) {
@@ -370,6 +377,7 @@ impl Service {
             backends: Arc::new(backends.collect()),
             replica: voter.as_ref().map(|voter| voter.replica.clone()),
             report: self.report,
+            started: Instant::now(),
         };
         ReplicaEngine {
             environment: Arc::new(environment),
@@ -382,6 +390,7 @@ impl Service {
             is_speculative: self.is_speculative && voter.is_none(),
             voter,
             active: Mutex::default(),
+            reply_age: AgeClock::default(),
             halted: watch::Sender::default(),
         }
     }
@@ -389,10 +398,13 @@ impl Service {
 
 /// Removes old replies periodically.
 async fn sweep(engine: Arc<ReplicaEngine>) -> Result<(), Error> {
+    let mut pause = FIRST_SWEEP;
     loop {
-        tokio::time::sleep(SWEEP_EVERY).await;
+        // The first round begins to count this replica's running time, so it comes soon, but after the slots have.
+        tokio::time::sleep(pause).await;
         engine.sweep().await;
         engine.sweep_waits().await;
+        pause = SWEEP_EVERY;
     }
 }
 
@@ -402,6 +414,10 @@ pub struct Running {
     address: SocketAddr,
     /// Membership in the pool; `None` if all replicas run all requests.
     member: Option<MemberHandle>,
+    /// Name of the replica in the pool.
+    instance: String,
+    /// Longest timeout of a backend.
+    longest_call: Duration,
     tasks: JoinSet<Result<(), Error>>,
     /// Session of the replica. It stays open as long as this reference exists.
     session: Arc<Session>,
@@ -436,20 +452,28 @@ impl Running {
         ended.map_or(Ok(()), |ended| ended.map_err(broken).flatten())
     }
 
-    /// Completes running requests, hands over the keys, and stops. In the meantime, other requests are forwarded. While
-    /// Oarlock is unavailable, keys cannot be handed over, and the replica stops within seconds.
+    /// Hands over the keys, and stops. Their next owners continue running requests. Before that, the replica waits for
+    /// calls that cannot be repeated, at most for their backend's timeout. In the meantime, other requests are forwarded.
+    /// While Oarlock is unavailable, keys cannot be handed over, and the replica stops within seconds.
     ///
     /// # Errors
     /// [`Error`] if Oarlock refuses or does not answer. The replica has stopped anyway.
     pub async fn stop(self) -> Result<(), Error> {
         let Some(member) = &self.member else { return Ok(()) };
-        let keys = &self.engine.keys;
-        let is_there =
-            tokio::time::timeout(IS_THERE, self.session.client().get(keys.pool().to_owned())).await;
+        let pools = self.session.client().pools();
+        let described =
+            tokio::time::timeout(IS_THERE, pools.describe(self.engine.keys.pool().to_owned())).await;
         let away =
             |_| Error::Unknown { message: "Oarlock does not answer, so nothing was handed over".to_owned() };
-        is_there.map_err(away)??;
-        member.drain(HAND_OVER).await.map(|_| ())
+        let (pool, _) = described.map_err(away)??;
+
+        // The last member leaves its pool at once, and could not store an outcome after that.
+        let timeout = self.longest_call.saturating_add(HAND_OVER);
+        if !ownership::has_successor(&pool, &self.instance) {
+            // After the timeout, the calls that are left become unknown.
+            let _ = tokio::time::timeout(timeout, ownership::finish_calls(&self.engine)).await;
+        }
+        member.drain(timeout).await.map(|_| ())
     }
 }
 

@@ -5,8 +5,8 @@
 //! So the lookup sends such an acknowledgement, which has no effect on a service without a shim.
 
 use crate::backend::Backend;
-use crate::call::{CallId, SHIM, SHIM_VERSION};
-use crate::caller::HttpCaller;
+use crate::call::{CallId, SHIM_VERSION};
+use crate::caller::{AcknowledgeError, HttpCaller, is_marked};
 use crate::core::runtime::SendOutcome;
 use http::HeaderMap;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -56,7 +56,7 @@ impl ShimLookup {
     /// it is there again.
     ///
     /// # Errors
-    /// A message if the address does not respond, so that the result is unknown.
+    /// A message if the address does not respond, or only a proxy does, so that the result is unknown.
     pub(crate) async fn has_shim(
         &self,
         caller: &HttpCaller,
@@ -74,18 +74,23 @@ impl ShimLookup {
         let id = CallId { service: service.to_owned(), key: "is-there-a-shim".to_owned(), request, step: 0 };
         let headers = match caller.acknowledge(backend, &id, false, None).await {
             Ok(headers) => headers,
-            Err(SendOutcome::TooLarge(_)) => HeaderMap::new(),
-            Err(SendOutcome::Broken(_)) if self.broken.fetch_add(1, Relaxed) + 1 >= BROKEN_MAX => {
-                HeaderMap::new()
-            }
-            Err(SendOutcome::Unreached(why) | SendOutcome::Broken(why) | SendOutcome::Misconfigured(why)) => {
-                return Err(why);
-            }
-            Err(other) => return Err(format!("{other:?}")),
+            // The shim behind the proxy may be down, however often the proxy says this.
+            Err(AcknowledgeError::Proxy(why)) => return Err(why),
+            Err(AcknowledgeError::Send(outcome)) => match outcome {
+                SendOutcome::TooLarge(_) => HeaderMap::new(),
+                SendOutcome::Broken(_) if self.broken.fetch_add(1, Relaxed) + 1 >= BROKEN_MAX => {
+                    HeaderMap::new()
+                }
+                SendOutcome::Unreached(why) | SendOutcome::Broken(why) | SendOutcome::Misconfigured(why) => {
+                    return Err(why);
+                }
+                other => return Err(format!("{other:?}")),
+            },
         };
+
         self.broken.store(0, Relaxed);
+        let has_shim = is_marked(&headers);
         let is_marked = headers.contains_key(SHIM_VERSION);
-        let has_shim = is_marked || headers.contains_key(SHIM);
         if has_shim != known.is_none_or(|known| known.has_shim) {
             tell(has_shim);
         }
@@ -137,6 +142,22 @@ mod tests {
         let (backend, lookup) = (serve(&["", "", ""]).await, ShimLookup::default());
         assert!(look(&lookup, &backend).await.is_err() && look(&lookup, &backend).await.is_err());
         assert_eq!(look(&lookup, &backend).await, Ok(false));
+    }
+
+    #[tokio::test]
+    async fn the_errors_of_a_proxy_say_nothing_about_the_shim() {
+        let backend = serve(&[
+            "HTTP/1.0 502 Bad Gateway\r\n\r\n",
+            "HTTP/1.0 503 Service Unavailable\r\n\r\n",
+            "HTTP/1.0 504 Gateway Timeout\r\n\r\n",
+            "HTTP/1.0 503 Service Unavailable\r\noarlock-shim: again\r\n\r\n",
+        ])
+        .await;
+        let lookup = ShimLookup::default();
+        for _ in 0..BROKEN_MAX {
+            assert!(look(&lookup, &backend).await.is_err_and(|why| why.contains("proxy")));
+        }
+        assert_eq!(look(&lookup, &backend).await, Ok(true));
     }
 
     #[tokio::test]

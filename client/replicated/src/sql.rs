@@ -17,13 +17,13 @@
 //! }
 //! ```
 //!
-//! Each new step costs a write in Oarlock, which checks that this replica still owns the key. A replica that is paused
-//! in a step holds up its successor until the database ends the transaction: in PostgreSQL, set
-//! `idle_in_transaction_session_timeout`.
+//! Each new step costs three writes in Oarlock: its attempt, a check that this replica still owns the key, and its
+//! result. A replica that is paused in a step holds up its successor until the database ends the transaction: in
+//! PostgreSQL, set `idle_in_transaction_session_timeout`.
 //!
 //! Receipts outlast replies, so never use the id of a request for another one with the same key.
 //!
-//! **Receipts are removed after 7 days.** Until the handler begins another step or returns, only its receipt shows that
+//! **Receipts are removed after 7 days.** Until its result is in the journal, only its receipt shows that
 //! a step is committed. If the replica dies in between, or the commit's response is lost, the request must reach that
 //! database again within this time. After a longer outage, check the data, and end such requests with `oarlock work end`
 //! before they run.
@@ -106,7 +106,7 @@ impl Ctx {
         let unreadable =
             |error| Failed::again(format!("the result of the step in {name:?} is unreadable: {error}"));
         let done = serde_json::from_str(&result).map_err(|error| step.fail(unreadable(error)))?;
-        step.note_result(result).await;
+        step.note_result(result).await?;
         Ok(Step::Done(done))
     }
 }
@@ -114,9 +114,8 @@ impl Ctx {
 impl<T: KeepsResults> Work<T> {
     /// Commits the transaction, and stores the step's result for later runs of the handler.
     ///
-    /// Keep results small. The journal escapes their JSON once more; above 1,472 KiB, a result is not stored
-    /// before a retry, so only its receipt protects it. Above 2 MiB, the request can wait until you raise the members'
-    /// `--max-request-bytes`.
+    /// Keep results small. A result may have 1,472 KiB as JSON, and 2,016 KiB when the journal has escaped that JSON once
+    /// more. With a larger one, the transaction is rolled back.
     ///
     /// # Errors
     /// [`Failed`](crate::Failed) if the database refuses or does not answer. If its response is lost, the handler
@@ -129,11 +128,12 @@ impl<T: KeepsResults> Work<T> {
         if text.len() > BODY_BYTES_MAX {
             return Err(Failed::too_large("the result of a step", text.len()));
         }
+        step.check_size(&text)?;
         tx.keep(&mark, text.as_bytes()).await.map_err(failed)?;
 
         step.doubt();
         tx.commit().await.map_err(|failure| step.fail(failed(failure)))?;
-        step.note_result(text).await;
+        step.note_result(text).await?;
         Ok(result)
     }
 }

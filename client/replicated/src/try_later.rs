@@ -1,5 +1,5 @@
-//! Responses of a service with `Idempotency-Key` that can mean "try again later". `docs/internals/decisions/0020` says when they
-//! are the final answer to a call.
+//! Responses that can mean "try again later", or that a proxy has lost the service's response.
+//! `docs/internals/decisions/0020` says when they are the final answer to a call.
 
 /// Time in microseconds after which status 409 is the answer to a repeated call. The first attempt has ended by then.
 const CONFLICT_MICROS: u64 = 600 * 1_000_000;
@@ -12,8 +12,8 @@ pub(crate) enum TryLater {
     Conflict,
     /// Status 425 or 429: the service has not started to execute this attempt.
     NotStarted,
-    /// Status 503: the service is overloaded, or a proxy has given up waiting for it. The service may still execute
-    /// this attempt.
+    /// Status 502, 503 or 504: the service is overloaded, or a proxy has no response from it. The service may have
+    /// executed this attempt, or may still do so.
     Unavailable,
 }
 
@@ -28,10 +28,16 @@ impl TryLater {
             _ if headers.iter().any(is_replay) => None,
             409 => Some(Self::Conflict),
             425 | 429 => Some(Self::NotStarted),
-            503 => Some(Self::Unavailable),
+            502..=504 => Some(Self::Unavailable),
             _ => None,
         }
     }
+}
+
+/// Returns whether a response is a proxy's report that it has no response from the service. That says as little about
+/// the outcome of a call as a broken connection does, whatever kind of service it is.
+pub(crate) fn is_interruption(status: u16, headers: &[(String, String)]) -> bool {
+    matches!(status, 502 | 504) && TryLater::of(status, headers).is_some()
 }
 
 /// Limits how long a replica repeats a call that gets status 409.
@@ -54,11 +60,18 @@ mod tests {
     #[test]
     fn a_replayed_response_is_final_whatever_its_status() {
         let replayed = |value: &str| [("Idempotent-Replayed".to_owned(), value.to_owned())];
-        for status in [409, 425, 429, 503] {
+        for status in [409, 425, 429, 502, 503, 504] {
             assert_eq!(TryLater::of(status, &replayed("True")), None, "{status}");
             assert!(TryLater::of(status, &replayed("false")).is_some(), "{status}");
         }
         assert_eq!([200, 404, 500].map(|status| TryLater::of(status, &[])), [None; 3]);
+    }
+
+    #[test]
+    fn only_the_errors_of_a_gateway_are_interruptions() {
+        let interruptions: Vec<u16> = (100..600).filter(|status| is_interruption(*status, &[])).collect();
+        assert_eq!(interruptions, [502, 504]);
+        assert!(!is_interruption(504, &[("idempotent-replayed".to_owned(), "true".to_owned())]));
     }
 
     #[test]

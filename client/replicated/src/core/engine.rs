@@ -1,6 +1,7 @@
 //! Replica of a service: the slots that it owns, the clients that wait for replies, and the lanes that run the requests
 //! of its keys.
 
+use super::age::AgeClock;
 use super::job::{JobResult, RequestJob, RequestLookup, request_in, state};
 use super::lane::{KeyLane, LaneMessage};
 use super::lane_lease::LaneLease;
@@ -22,6 +23,7 @@ use oarlock_steps::{
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::{oneshot, watch};
 
@@ -45,6 +47,8 @@ pub(crate) struct ReplicaEngine {
     /// Set if all replicas run all requests, and vote on the results. Otherwise the owner of a key runs its requests.
     pub(crate) voter: Option<Voter>,
     pub(crate) active: Mutex<ActiveKeys>,
+    /// Clock for the age of replies.
+    pub(crate) reply_age: AgeClock,
     /// Reason why this replica has stopped, if it has.
     pub(crate) halted: watch::Sender<Option<String>>,
 }
@@ -71,7 +75,9 @@ pub(crate) enum CopyHandling {
 #[derive(Default)]
 pub(crate) struct ActiveKeys {
     /// Slots that this replica owns, with their epochs.
-    epochs: BTreeMap<u32, u64>,
+    pub(super) epochs: BTreeMap<u32, u64>,
+    /// Number of permits to begin a step, for each slot that has any.
+    pub(super) permits: BTreeMap<u32, usize>,
     /// Requests that were reported as set aside.
     mismatches: BTreeSet<(String, String)>,
     /// Lanes by their keys.
@@ -119,17 +125,16 @@ impl ReplicaEngine {
         micros(self.environment.now())
     }
 
-    /// Returns the handler for a request that `version` has begun: that version if this replica has it, otherwise the
-    /// newest.
-    pub(crate) fn handler(&self, name: &str, version: u32) -> Option<(u32, HandlerFunction)> {
-        let versions = self.handlers.get(name)?;
-        let (version, work) = versions.get_key_value(&version).or_else(|| versions.last_key_value())?;
-        Some((*version, work.clone()))
+    /// Returns the time for measuring durations.
+    pub(super) fn uptime(&self) -> Duration {
+        match ReplicaRule::MonotonicTime.holds() {
+            true => self.runtime.uptime(),
+            false => Duration::from_micros(self.now()),
+        }
     }
 
-    /// Returns the version of the handler that would run a request; 0 if there is none.
-    pub(crate) fn version(&self, record: &RequestRecord) -> u32 {
-        self.handler(&record.handler, record.version).map_or(0, |(version, _)| version)
+    pub(super) fn uptime_micros(&self) -> u64 {
+        u64::try_from(self.uptime().as_micros()).unwrap_or(u64::MAX)
     }
 
     /// Repeats `work` until it succeeds. `work` must change nothing before it succeeds.
@@ -199,16 +204,17 @@ impl ReplicaEngine {
         let ServiceRequest { handler, key, id, body } = request;
         let (name, reply) = (self.keys.request(key, id), self.keys.reply(key, id));
         let all = KeySpan::below(&self.keys.requests_of(key)).keys_only();
-        let newest = self.handlers.get(handler).and_then(|versions| versions.last_key_value());
+
         let record = RequestRecord {
             handler: handler.clone(),
-            version: newest.map_or(0, |(version, _)| *version),
+            version: self.version_for_new_request(handler).await?,
             body: body.clone(),
             at: self.now(),
             seed: self.runtime.random(),
-            aside: None,
-            aside_at: None,
+            records_steps: true,
+            ..RequestRecord::default()
         };
+
         let mut when = vec![KeyCondition::Absent(name.clone())];
         if ReplicaRule::Marker.holds() {
             when.push(KeyCondition::Absent(reply.clone()));
@@ -220,6 +226,7 @@ impl ReplicaEngine {
             read: vec![KeySpan::one(self.keys.state(key)), all.clone()],
             otherwise: vec![all, KeySpan::one(name), KeySpan::one(reply)],
         };
+
         let (what, seen) = match self.environment.write(write).await? {
             KeyWriteReply::Done { revision, read: seen } => {
                 let (values, state_revision) = state(&self.keys, key, &seen)?;
@@ -434,26 +441,6 @@ impl ReplicaEngine {
         for waiting in lane_entry.and_then(|lane_entry| lane_entry.waiting.remove(id)).unwrap_or_default() {
             // A client that has disconnected will ask again.
             let _ = waiting.send(result.clone());
-        }
-    }
-}
-
-/// Planned moves of slots: new requests are refused, and running ones are completed.
-impl ReplicaEngine {
-    /// Refuses new requests for a slot.
-    pub(crate) fn close(&self, slot: u32) {
-        self.lock().epochs.remove(&slot);
-    }
-
-    /// Returns whether requests of a slot are running.
-    pub(crate) fn is_busy(&self, slot: u32) -> bool {
-        self.lock().lanes.keys().any(|key| slot_of(key, SLOTS) == slot)
-    }
-
-    /// Drops the requests of a slot, unless the slot was given back to this replica in the meantime.
-    pub(crate) fn lost_if_closed(&self, slot: u32) {
-        if !self.lock().epochs.contains_key(&slot) {
-            self.lost(slot);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Request that is to be completed, with the steps that the log and this process know.
+//! Request that is to be completed, with this replica's copy of its journal.
 
 use crate::call::CallId;
 use crate::records::{
@@ -19,20 +19,46 @@ pub(crate) struct RequestJob {
     journal: Mutex<RequestJournal>,
 }
 
-/// Known steps of a request.
+/// Steps of a request, as this replica has read or written them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RequestJournal {
-    pub(crate) steps: BTreeMap<u32, JournalStep>,
-    pub(crate) attempts: BTreeMap<u32, AttemptRecord>,
-    /// Step that may have begun before this process or this run started.
+    /// Outcomes that the log has.
+    pub(crate) outcomes: BTreeMap<u32, CallRecord>,
+    pub(crate) attempts: BTreeMap<u32, StoredAttempt>,
+    /// Step that a release before 0.6 may have begun without a record.
     resumed: Option<u32>,
     pub(crate) wait: WaitState,
+}
+
+/// Attempt that the log has, or that is on its way there.
+#[derive(Clone, Debug)]
+pub(crate) struct StoredAttempt {
+    pub(crate) record: AttemptRecord,
+    /// Revision of the record, if it is known.
+    pub(crate) revision: Option<u64>,
 }
 
 impl RequestJournal {
     /// Returns whether a run has given up this step, and begun a later one.
     pub(crate) fn is_dropped(&self, step: u32) -> bool {
-        self.attempts.get(&step).is_some_and(|attempt| attempt.dropped)
+        self.attempts.get(&step).is_some_and(|attempt| attempt.record.dropped)
+    }
+
+    /// Returns the revision of a step's attempt: 0 if there is none, and `None` if the revision is not known.
+    pub(crate) fn attempt_revision(&self, step: u32) -> Option<u64> {
+        self.attempts.get(&step).map_or(Some(0), |attempt| attempt.revision)
+    }
+
+    /// Returns the first step that has no outcome, and may still get one.
+    pub(crate) fn first_open_step(&self) -> u32 {
+        let is_open = |step: &u32| !self.outcomes.contains_key(step) && !self.is_dropped(*step);
+        (0..u32::MAX).find(is_open).expect("a journal has fewer steps")
+    }
+
+    /// Returns the last step that may have had an effect.
+    fn last_step(&self) -> Option<u32> {
+        let attempt = self.attempts.iter().rev().find(|(_, attempt)| !attempt.record.undone);
+        attempt.map(|(step, _)| *step).max(self.outcomes.keys().next_back().copied())
     }
 }
 
@@ -47,14 +73,6 @@ pub(crate) struct WaitState {
     pub(crate) since: Option<u64>,
     /// Time of the last record, in microseconds since 1970.
     pub(crate) stored_at: u64,
-}
-
-/// Step whose result is known.
-#[derive(Clone, Debug)]
-pub(crate) struct JournalStep {
-    pub(crate) record: CallRecord,
-    /// True if the result is in the log, or is being written to it.
-    pub(crate) is_added: bool,
 }
 
 /// State of a request in the log.
@@ -84,16 +102,16 @@ impl RequestJob {
         self.journal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records that the first step without a result may have begun before. Later steps have not, because a call is sent
-    /// only after the log contains the results of all earlier steps.
+    /// Records that the request was read from the log. A release before 0.6 may then have begun the first step without an
+    /// outcome, and left no record of it. It has begun no later one, because it stored all earlier outcomes first.
     pub(crate) fn resume(&self) {
         let mut journal = self.journal();
-        journal.resumed = (0..).find(|step| !journal.steps.contains_key(step) && !journal.is_dropped(*step));
+        journal.resumed = Some(journal.first_open_step());
     }
 
     /// Returns whether the result of a step is known.
     pub(crate) fn is_answered(&self, step: u32) -> bool {
-        self.journal().steps.contains_key(&step)
+        self.journal().outcomes.contains_key(&step)
     }
 
     /// Returns whether a step without a result may have begun before.
@@ -101,12 +119,28 @@ impl RequestJob {
         self.journal().resumed == Some(step)
     }
 
-    /// Copies results from an earlier instance of the same request: those that had arrived but are not in the log.
-    pub(crate) fn remember(&self, earlier: &Self) {
-        let mut journal = self.journal();
-        for (number, step) in &earlier.journal().steps {
-            let unlogged = || JournalStep { is_added: false, ..step.clone() };
-            journal.steps.entry(*number).or_insert_with(unlogged);
+    /// Returns whether the log may have steps of this request.
+    pub(crate) fn may_have_steps(&self) -> bool {
+        let journal = self.journal();
+        journal.resumed.is_some() || !journal.attempts.is_empty()
+    }
+
+    /// Returns the version of the handler that has made the last step, or that the request was stored for.
+    pub(crate) fn recorded_version(&self) -> u32 {
+        let journal = self.journal();
+        let Some(last) = journal.last_step() else { return self.record.version };
+        let of_attempt = journal.attempts.get(&last).and_then(|attempt| attempt.record.version);
+        let of_outcome = journal.outcomes.values().next_back().map(|outcome| outcome.version);
+        of_attempt.or(of_outcome).unwrap_or(self.record.version)
+    }
+
+    /// Returns whether the last record is by a release that records each step before it begins. Otherwise the next step
+    /// may have begun, too.
+    pub(crate) fn has_complete_journal(&self) -> bool {
+        let journal = self.journal();
+        match journal.last_step() {
+            Some(last) => journal.attempts.get(&last).is_some_and(|attempt| attempt.record.version.is_some()),
+            None => self.record.records_steps,
         }
     }
 }
@@ -148,15 +182,19 @@ pub(crate) fn request_in(
     }
     let Some(record) = seen.get(&request) else { return Ok(RequestLookup::Nothing) };
     let job = RequestJob::new(id.to_owned(), parse(&request, &record.value)?, record.mod_revision);
+
     let mut journal = RequestJournal::default();
     for (step, record) in seen.below(&keys.journal(key, id)) {
         let step = step.parse().map_err(|_| unreadable(&request))?;
-        journal.steps.insert(step, JournalStep { record: parse(&request, &record.value)?, is_added: true });
+        journal.outcomes.insert(step, parse(&request, &record.value)?);
     }
     for (step, record) in seen.below(&keys.attempts(key, id)) {
         let step = step.parse().map_err(|_| unreadable(&request))?;
-        journal.attempts.insert(step, parse(&request, &record.value)?);
+        let attempt =
+            StoredAttempt { record: parse(&request, &record.value)?, revision: Some(record.mod_revision) };
+        journal.attempts.insert(step, attempt);
     }
+
     let wait = keys.wait(key, id);
     // A record of another release that cannot be read is ignored, because it is only for operators.
     if let Some(stored) = seen.get(&wait).and_then(|record| records::read::<WaitRecord>(&record.value)) {

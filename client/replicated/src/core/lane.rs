@@ -4,28 +4,31 @@
 //! (speculative execution). If the log rejects the write, all running requests are dropped and start again from the
 //! state in the log, this time without speculative execution. Interleaved requests run concurrently, and the changes
 //! that a handler makes between two steps take effect atomically.
+//!
+//! A request that is set aside is *parked* in its lane until its record changes. If it holds its key, no other request
+//! begins meanwhile.
 
 use super::engine::ReplicaEngine;
-use super::job::{JobResult, RequestJob, RequestLookup, load, state};
+use super::job::{JobResult, RequestJob, state};
 use super::ledger::{KeyLedger, LedgerRefusal};
 use super::rules::ReplicaRule;
-use super::run::{HandlerRun, RunContext, RunOutcome};
-use crate::records::{HandlerMismatch, ReplyRecord, StateValues};
+use super::run::RunContext;
+use super::turn::{AsideRequest, QueuedRequest, TurnResult, changed_in_log};
+use crate::records::StateValues;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use oarlock_steps::KeySpan;
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::pin::pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::oneshot;
 
 /// Maximum number of requests whose results may be on their way into the log before the next request waits.
 const AHEAD_MAX: usize = 64;
 /// Maximum number of interleaved requests of one key.
 const INTERLEAVED_MAX: usize = 64;
-
-/// Number of attempts that determines the interval between checks whether an operator has ended a request.
-const CHECK_PAUSE: u32 = 16;
 
 /// Message to a lane.
 pub(crate) enum LaneMessage {
@@ -50,12 +53,16 @@ pub(crate) struct KeyLane {
     epoch: u64,
     inbox: UnboundedReceiver<LaneMessage>,
     /// Requests that have not begun, in their order.
-    queue: BTreeMap<u64, Arc<QueuedRequest>>,
+    queue: BTreeMap<u64, QueuedRequest>,
     /// Ids of the requests that clients are storing. The lane may hear of one from another task first, and would then
     /// take it for an interrupted request, whose first call may have been sent.
     storing: BTreeSet<String>,
-    /// Requests that have begun and are not completed in the log.
-    begun: BTreeMap<u64, Arc<QueuedRequest>>,
+    /// Ids of the requests that have begun and are not completed in the log.
+    begun: BTreeMap<u64, String>,
+    /// Requests that are set aside.
+    parked: BTreeMap<u64, ParkedRequest>,
+    /// One future for each parked request, which returns its position when it is to be read again.
+    watchers: FuturesUnordered<BoxFuture<'static, u64>>,
     /// Revision of the last request that has begun. Earlier open requests are running, or have been completed since.
     last: u64,
     /// State with its revision, if known.
@@ -65,27 +72,16 @@ pub(crate) struct KeyLane {
     non_speculative_turns: usize,
 }
 
-/// Request in its lane.
-struct QueuedRequest {
-    /// Revision of the transaction that stored the request.
-    revision: u64,
+/// Request that is set aside.
+struct ParkedRequest {
     id: String,
-    job: OnceLock<Arc<RequestJob>>,
-    /// Known steps of the request from before the lane started again.
-    earlier: Option<Arc<RequestJob>>,
+    holds_key: bool,
+    /// Sender whose drop ends the request's watcher at once.
+    wake: Option<oneshot::Sender<()>>,
 }
 
-/// End of a turn.
-enum TurnResult {
-    Ran(RunOutcome),
-    /// The request was completed before.
-    Replied(ReplyRecord),
-    /// The request is set aside, because this version of the handler cannot finish it.
-    Aside(HandlerMismatch),
-    Nothing,
-}
-
-type RunningRequests = FuturesUnordered<BoxFuture<'static, (Arc<QueuedRequest>, TurnResult)>>;
+/// Turns, each of which returns the position and the id of its request.
+type RunningRequests = FuturesUnordered<BoxFuture<'static, (u64, String, TurnResult)>>;
 
 impl KeyLane {
     pub(crate) fn new(
@@ -94,15 +90,16 @@ impl KeyLane {
         epoch: u64,
         inbox: UnboundedReceiver<LaneMessage>,
     ) -> Self {
-        let (queue, begun) = (BTreeMap::new(), BTreeMap::new());
         Self {
             engine,
             key,
             epoch,
             inbox,
-            queue,
+            queue: BTreeMap::new(),
             storing: BTreeSet::new(),
-            begun,
+            begun: BTreeMap::new(),
+            parked: BTreeMap::new(),
+            watchers: FuturesUnordered::new(),
             last: 0,
             state: None,
             has_begun: false,
@@ -122,45 +119,60 @@ impl KeyLane {
 
     /// Puts all requests that have begun back into the queue, after their runs were dropped.
     fn begin_again(&mut self) {
-        self.queue.append(&mut self.begun);
-        for turn in self.queue.values_mut() {
-            let earlier = turn.job.get().or(turn.earlier.as_ref()).cloned();
-            let (revision, id) = (turn.revision, turn.id.clone());
-            *turn = Arc::new(QueuedRequest { revision, id, job: OnceLock::new(), earlier });
+        for (revision, id) in take(&mut self.begun) {
+            self.requeue(revision, id);
         }
         self.non_speculative_turns = self.queue.len();
         self.state = None;
     }
 
+    /// Gives a request another turn, in which it is read from the log.
+    fn requeue(&mut self, revision: u64, id: String) {
+        let before = self.queue.insert(revision, QueuedRequest { id, fresh: None, has_had_turn: true });
+        assert!(before.is_none(), "a request is either queued, begun or parked");
+    }
+
     /// Runs requests until the log rejects an entry. Returns `None` when there is nothing more to do.
     async fn run_requests(&mut self) -> Option<LedgerRefusal> {
-        while self.queue.is_empty() {
+        while self.queue.is_empty() && self.parked.is_empty() {
             if self.engine.retire(&self.key, self.epoch, &self.inbox) {
                 return None;
             }
             let item = self.inbox.recv().await?;
             self.take(item)?;
         }
+
         let (values, revision) = self.read_state().await;
-        let (engine, key, epoch) = (self.engine.clone(), self.key.clone(), self.epoch);
+        let engine = self.engine.clone();
+        let key = self.key.clone();
         let ledger = Arc::new(KeyLedger::new(values, revision));
-        let mut refused = pin!(ledger.write_entries(&engine, &key, epoch));
-        let (mut turns, mut progress) = (RunningRequests::new(), ledger.progress());
+        let mut refused = pin!(ledger.write_entries(&engine, &key, self.epoch));
+        let mut progress = ledger.progress();
+        let mut turns = RunningRequests::new();
+
         loop {
             self.settle(&ledger);
             self.begin_turns(&ledger, &turns);
-            let is_idle = turns.is_empty() && self.begun.is_empty() && self.queue.is_empty();
-            if is_idle && ledger.is_stored() && engine.retire(&key, epoch, &self.inbox) {
+            let has_requests = !(self.queue.is_empty() && self.begun.is_empty() && self.parked.is_empty());
+            if !has_requests
+                && turns.is_empty()
+                && ledger.is_stored()
+                && engine.retire(&key, self.epoch, &self.inbox)
+            {
                 return None;
             }
+
             tokio::select! {
                 biased;
                 refusal = &mut refused => return Some(refusal),
-                Some((turn, result)) = turns.next(), if !turns.is_empty() => {
-                    if matches!(result, TurnResult::Ran(RunOutcome::Reload)) {
-                        return Some(LedgerRefusal::Basis);
+                Some((revision, id, result)) = turns.next(), if !turns.is_empty() => {
+                    if let Err(refusal) = self.turn_ended(revision, id, result) {
+                        return Some(refusal);
                     }
-                    self.turn_ended(&turn, result);
+                }
+                Some(revision) = self.watchers.next(), if !self.watchers.is_empty() => {
+                    let parked = self.parked.remove(&revision).expect("each watcher has its request");
+                    self.requeue(revision, parked.id);
                 }
                 Ok(()) = progress.changed() => {}
                 item = self.inbox.recv() => self.take(item?)?,
@@ -184,11 +196,19 @@ impl KeyLane {
         }
 
         for (revision, id) in open {
+            let is_wanted = wanted.as_ref() == Some(&id);
+            if let Some(parked) = self.parked.get_mut(&revision) {
+                // The client is answered from the log, because an operator may have retried the request a moment ago.
+                if is_wanted {
+                    parked.wake = None;
+                }
+                continue;
+            }
+
             let is_known = self.begun.contains_key(&revision) || self.queue.contains_key(&revision);
-            let is_past = revision <= self.last && wanted.as_ref() != Some(&id);
-            if !is_known && !is_past {
-                let turn = QueuedRequest { revision, id, job: OnceLock::new(), earlier: None };
-                self.queue.insert(revision, Arc::new(turn));
+            let is_past = revision <= self.last;
+            if !is_known && (!is_past || is_wanted) {
+                self.queue.insert(revision, QueuedRequest { id, fresh: None, has_had_turn: is_past });
             }
         }
 
@@ -198,8 +218,8 @@ impl KeyLane {
                 // Later states may be older than the changes that this lane has made since.
                 self.state.get_or_insert((values, revision));
             }
-            if let Some(turn) = self.queue.get(&job.revision) {
-                turn.job.get_or_init(|| Arc::new(job));
+            if let Some(turn) = self.queue.get_mut(&job.revision).filter(|turn| !turn.has_had_turn) {
+                turn.fresh = Some(job);
             }
         }
         Some(())
@@ -222,7 +242,7 @@ impl KeyLane {
     /// Sends the results of requests that were completed in the log to their clients.
     fn settle(&mut self, ledger: &KeyLedger) {
         for ended in ledger.ended() {
-            self.begun.retain(|_, turn| turn.id != ended.id);
+            self.begun.retain(|_, id| *id != ended.id);
             self.non_speculative_turns = self.non_speculative_turns.saturating_sub(1);
             for (backend, call) in ended.calls {
                 self.engine.runtime.acknowledge(&backend, call);
@@ -232,6 +252,9 @@ impl KeyLane {
     }
 
     fn begin_turns(&mut self, ledger: &Arc<KeyLedger>, turns: &RunningRequests) {
+        if self.parked.values().any(|parked| parked.holds_key) {
+            return;
+        }
         loop {
             if self.queue.values().next().is_some_and(|first| self.storing.contains(&first.id)) {
                 return;
@@ -245,92 +268,56 @@ impl KeyLane {
             };
             let next = if ReplicaRule::Order.holds() { BTreeMap::pop_first } else { BTreeMap::pop_last };
             let Some((revision, turn)) = has_room.then(|| next(&mut self.queue)).flatten() else { return };
+
             self.last = self.last.max(revision);
-            self.begun.insert(revision, turn.clone());
-            let (engine, key, ledger) = (self.engine.clone(), self.key.clone(), ledger.clone());
-            let place = RunContext { engine, key, epoch: self.epoch, ledger, waits_for_log: is_careful };
-            turns.push(Box::pin(async move {
-                let result = turn.run(place).await;
-                (turn, result)
-            }));
+            self.begun.insert(revision, turn.id.clone());
+            let place = RunContext {
+                engine: self.engine.clone(),
+                key: self.key.clone(),
+                epoch: self.epoch,
+                ledger: ledger.clone(),
+            };
+            turns.push(Box::pin(async move { (revision, turn.id.clone(), turn.run(place).await) }));
         }
     }
 
-    /// Handles the end of a turn. A reply is sent to clients only after it is in the log; other results are sent at
-    /// once.
-    fn turn_ended(&mut self, turn: &Arc<QueuedRequest>, result: TurnResult) {
-        let news = match result {
-            TurnResult::Ran(_) => return,
-            TurnResult::Replied(record) => JobResult::Replied(record),
-            TurnResult::Aside(aside) => {
-                self.engine.report_mismatch(&self.key, &turn.id, &aside);
-                JobResult::Aside(aside)
-            }
+    /// Handles the end of a turn. A new reply is sent to clients only after it is in the log; other results are sent at
+    /// once. An error means that the lane must start again from the log, or end.
+    fn turn_ended(&mut self, revision: u64, id: String, result: TurnResult) -> Result<(), LedgerRefusal> {
+        let news = match &result {
+            TurnResult::Ended => return Ok(()),
+            TurnResult::Refused(refusal) => return Err(*refusal),
+            TurnResult::Replied(record) => JobResult::Replied(record.clone()),
+            TurnResult::Aside(aside) => JobResult::Aside(aside.mismatch.clone()),
             TurnResult::Nothing => JobResult::Nothing,
         };
-        self.begun.remove(&turn.revision);
+
+        self.begun.remove(&revision);
         self.non_speculative_turns = self.non_speculative_turns.saturating_sub(1);
-        self.engine.send_result(&self.key, self.epoch, &turn.id, news);
-    }
-}
-
-impl QueuedRequest {
-    /// Returns whether the state in the log has not changed since it was read. If replicas vote, faster ones may have
-    /// changed it.
-    async fn is_current(&self, place: &RunContext) -> bool {
-        let (engine, state) = (&place.engine, place.engine.keys.state(&place.key));
-        let wanted =
-            vec![KeySpan::one(state.clone()), KeySpan::one(engine.keys.request(&place.key, &self.id))];
-        let seen = engine.until_done(|| engine.environment.read(wanted.clone())).await;
-        let revision = seen.revision_of(&state);
-        // If the request is completed, the state may already include its changes.
-        seen.records.len() > usize::from(revision > 0) && revision == place.ledger.revision()
+        self.engine.send_result(&self.key, self.epoch, &id, news);
+        if let TurnResult::Aside(aside) = result {
+            self.park(revision, id, &aside);
+        }
+        Ok(())
     }
 
-    async fn run(&self, place: RunContext) -> TurnResult {
-        if self.job.get().is_none() {
-            let engine = &place.engine;
-            let found = engine
-                .until_done(|| load(engine.environment.as_ref(), &engine.keys, &place.key, &self.id))
-                .await;
-            match found {
-                RequestLookup::Replied(record) => return TurnResult::Replied(record),
-                RequestLookup::Nothing => return TurnResult::Nothing,
-                RequestLookup::Open(job) => {
-                    if let Some(earlier) = &self.earlier {
-                        job.remember(earlier);
-                    }
-                    job.resume();
-                    self.job.get_or_init(|| Arc::new(*job));
-                }
+    /// Keeps a request that is set aside until its record changes, or a client asks for it.
+    fn park(&mut self, revision: u64, id: String, aside: &AsideRequest) {
+        self.engine.report_mismatch(&self.key, &id, &aside.mismatch);
+        let (wake, woken) = oneshot::channel();
+        self.parked
+            .insert(revision, ParkedRequest { id: id.clone(), holds_key: aside.holds_key, wake: Some(wake) });
+
+        let engine = self.engine.clone();
+        let key = self.key.clone();
+        let record_revision = aside.revision;
+        self.watchers.push(Box::pin(async move {
+            tokio::select! {
+                biased;
+                _ = woken => {}
+                () = changed_in_log(&engine, &key, &id, record_revision) => {}
             }
-        }
-        if place.engine.voter.is_some() && ReplicaRule::SameState.holds() && !self.is_current(&place).await {
-            return TurnResult::Ran(RunOutcome::Reload);
-        }
-        let job = self.job.get().expect("it was just set").clone();
-        if let Some(aside) = &job.record.aside
-            && place.engine.version(&job.record) == aside.version
-        {
-            return TurnResult::Aside(aside.clone());
-        }
-        tokio::select! {
-            biased;
-            outcome = HandlerRun::run(place.clone(), job.clone()) => TurnResult::Ran(outcome),
-            () = Self::ended_by_others(&place, &job) => TurnResult::Ran(RunOutcome::Reload),
-        }
-    }
-
-    /// Waits until the request was changed or removed in the log, for example by an operator who has ended it while its
-    /// handler is still waiting.
-    async fn ended_by_others(place: &RunContext, job: &RequestJob) {
-        let (engine, name) = (&place.engine, place.engine.keys.request(&place.key, &job.id));
-        loop {
-            engine.runtime.pause(CHECK_PAUSE).await;
-            let seen = engine.until_done(|| engine.environment.read(vec![KeySpan::one(name.clone())])).await;
-            if seen.revision_of(&name) != job.revision {
-                return;
-            }
-        }
+            revision
+        }));
     }
 }

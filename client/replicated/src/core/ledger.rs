@@ -1,6 +1,6 @@
 //! Ledger of a key: changes that its requests make, on their way into the log.
 //!
-//! Requests add *entries*: new state, results of calls, replies. One transaction at a time writes all waiting entries
+//! Requests add *entries*: new state, attempts of steps, replies. One transaction at a time writes all waiting entries
 //! in order, so the next request can already use a result that is not in the log yet. A call or a reply is sent only
 //! after the log contains everything that it depends on.
 
@@ -16,7 +16,7 @@ use oarlock_steps::{KeyChange, KeyCondition, KeyWrite, KeyWriteReply};
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 /// Maximum number of changes in one transaction, well below the server's limit.
 const CHANGES_MAX: usize = 400;
@@ -34,6 +34,8 @@ pub(crate) struct LedgerEntry {
     pub(crate) ballot: Option<ReplicaBallot>,
     /// Request that ends with this entry.
     pub(crate) ends: Option<FinishedRequest>,
+    /// Sender for the revision that has written the entry.
+    pub(crate) written: Option<oneshot::Sender<u64>>,
 }
 
 /// Request that was completed in the log.
@@ -128,6 +130,20 @@ impl KeyLedger {
         Ok(())
     }
 
+    /// Adds an entry. The future returns its revision when the log contains it and all earlier entries. It never returns if
+    /// the log rejects one of them, because the lane then drops the run.
+    ///
+    /// # Errors
+    /// Same as for [`add`](Self::add).
+    pub(crate) fn write(&self, entry: LedgerEntry) -> Result<impl Future<Output = u64> + use<>, usize> {
+        let (sender, written) = oneshot::channel();
+        self.add(LedgerEntry { written: Some(sender), ..entry })?;
+        Ok(async {
+            let Ok(revision) = written.await else { return std::future::pending().await };
+            revision
+        })
+    }
+
     /// Waits until the log contains all entries that were added before.
     pub(crate) async fn stored(&self) {
         let last = self.lock().last;
@@ -160,10 +176,15 @@ impl KeyLedger {
                 self.added.notified().await;
                 continue;
             }
+
+            // Every transaction needs the state that its entries were computed from, even if it does not change it.
             let count = batch.len() as u64;
             let mut write = KeyWrite { guards: engine.guards(key, epoch), ..KeyWrite::default() };
             write.when.push(KeyCondition::Unchanged(state.clone(), self.revision()));
-            let (mut ended, mut record) = (Vec::new(), None);
+
+            let mut ended = Vec::new();
+            let mut waiting = Vec::new();
+            let mut record = None;
             for (entry, values) in batch {
                 if let Some((voter, ballot)) = engine.voter.as_ref().zip(entry.ballot) {
                     match engine.vote(voter, key, &ballot).await {
@@ -175,20 +196,31 @@ impl KeyLedger {
                 write.when.extend(entry.when);
                 write.then.extend(entry.then);
                 ended.extend(entry.ends);
+                waiting.extend(entry.written);
                 record = values.or(record);
             }
             if !ReplicaRule::Basis.holds() {
                 write.when.clear();
             }
+
             let is_changed = record.is_some();
             write.then.extend(record.map(|record| KeyChange::Put(state.clone(), record)));
-            match commit(engine, write).await {
-                Ok(at) if is_changed => self.lock().revision = at,
-                Ok(_) => {}
+            let revision = match commit(engine, write).await {
+                Ok(revision) => revision,
                 Err(refusal) => return refusal,
+            };
+
+            // The runs that continue now read the state's revision, so it changes first.
+            if is_changed {
+                assert!(revision > self.revision(), "a write of the state has a new revision");
+                self.lock().revision = revision;
             }
             self.lock().ended.extend(ended);
             self.committed.send_modify(|committed| *committed += count);
+            for sender in waiting {
+                // The run may have ended.
+                let _ = sender.send(revision);
+            }
         }
     }
 

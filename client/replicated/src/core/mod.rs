@@ -6,14 +6,19 @@
 //!
 //! Files in reading order: `runtime` (called services, random numbers, tasks), `rules` (rules that tests leave out),
 //! `job` (a request and its journal), `ledger` (changes on their way into the log), `run` (runs a handler and replays
-//! its journal), `calls` (a handler's calls to other services), `transaction` (its steps in databases), `wait` (reasons
-//! why a request waits), `view` and `completion` (state and reply of a handler), `lane` (the requests of one key),
-//! `engine` (all keys of a replica), `vote` (replicas that all run every request), `sweep` (removes old replies).
+//! its journal), `journal` (records steps), `calls` (a handler's calls to other services), `transaction` (its steps in
+//! databases), `wait` (reasons why a request waits), `view` and `completion` (state and reply of a handler), `versions`
+//! (which code runs a request), `turn` and `lane` (the requests of one key), `engine` (all keys of a replica), `handover`
+//! (planned moves), `election` and `vote` (replicas that all run every request), `age` and `sweep` (remove old replies).
 
+pub(crate) mod age;
 mod calls;
 mod completion;
+mod election;
 mod engine;
+mod handover;
 mod job;
+mod journal;
 mod lane;
 mod lane_lease;
 mod ledger;
@@ -24,8 +29,10 @@ pub(crate) mod runtime;
 mod sweep;
 #[cfg(test)]
 mod tests;
-#[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
+#[cfg(any(test, feature = "postgres", feature = "mysql", feature = "sqlite"))]
 mod transaction;
+mod turn;
+mod versions;
 mod view;
 mod vote;
 mod wait;

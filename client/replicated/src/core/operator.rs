@@ -59,6 +59,37 @@ pub(crate) async fn end(
     }
 }
 
+/// Lets a request that is set aside run again. Returns `false` if it is not set aside.
+pub(crate) async fn retry(
+    environment: &dyn Environment,
+    keys: &ServiceKeys,
+    (key, id): (&str, &str),
+) -> Result<bool, Error> {
+    let request = keys.request(key, id);
+    loop {
+        let seen = environment.read(vec![KeySpan::one(request.clone())]).await?;
+        let Some(found) = seen.get(&request) else { return Ok(false) };
+        let record = parse::<RequestRecord>(&request, &found.value)?;
+        if record.aside.is_none() {
+            return Ok(false);
+        }
+
+        // Only an operator can know that no step of an earlier release is missing in the journal.
+        let record = RequestRecord { allows_higher_version: true, ..record.retried() };
+        let write = KeyWrite {
+            when: vec![unchanged(&seen, &request)],
+            then: vec![
+                KeyChange::Put(request.clone(), records::write(&record)),
+                KeyChange::Delete(keys.wait(key, id)),
+            ],
+            ..KeyWrite::default()
+        };
+        if environment.write(write).await?.is_done() {
+            return Ok(true);
+        }
+    }
+}
+
 /// Stores the outcome of the call that a request waits for. Returns `false` if the request does not wait for a call, or
 /// if the outcome must be entered at a shim.
 pub(crate) async fn settle(

@@ -12,9 +12,60 @@ pub(crate) enum ReplicaRule {
     /// A call, a reply or a commit is sent only after the log contains everything that it depends on. Otherwise other
     /// services could act on a state that never existed.
     Barrier,
-    /// Before a call is sent to a backend that cannot recognise repeated calls, the attempt is recorded in the log.
-    /// Otherwise a successor would repeat the call.
+    /// The attempt of a call is in the log before the call leaves. Otherwise a successor would repeat the call, or a
+    /// changed handler would make it again under another number.
     AttemptFirst,
+    /// The attempt of a transaction is in the log before the transaction begins, for the same reason.
+    TransactionFirst,
+    /// An outcome is in the log before the handler gets it. Otherwise a replay could get another one.
+    OutcomeFirst,
+    /// A run ends its request only if it has reached every step in its copy of the journal. Otherwise a changed handler
+    /// could answer "sold out" to a customer who has paid.
+    NoLeftovers,
+    /// A completion is refused if the log has a step after its last one, which other voters may have elected.
+    NoLeftoversInLog,
+    /// A call whose connections were all refused is marked as undone. Otherwise it would be unknown after a planned move.
+    MarkUndone,
+    /// Only the run that has created an attempt marks it as undone. Otherwise an earlier run could have sent the call.
+    UndoneByCreator,
+    /// An attempt is marked as undone only if each of its tries was refused. Otherwise an earlier try could have arrived.
+    UndoneIfUnsent,
+    /// Voters never mark an attempt as undone. Otherwise another voter could be sending the call.
+    VotersNeverUndo,
+    /// The mark is cleared in the log before each further try. Otherwise a call would leave that binds no replay.
+    ClearUndone,
+    /// An attempt is replaced only if it has not changed since it was read. Otherwise a late write could mark a call as
+    /// undone that has left since.
+    AttemptUnchanged,
+    /// If requests are interleaved, even an undone attempt binds replays. Otherwise the changes of the state that came
+    /// with it would stay, although another handler has ended the request.
+    InterleavedAttemptBinds,
+    /// A request that a release before 0.6 has run last continues only with its own version. Otherwise a step without a
+    /// record could be made again under another number.
+    OwnVersionOnly,
+    /// A request that is set aside holds its key. Otherwise later requests would overtake it, and change its state.
+    HoldKey,
+    /// A replica that starts or gains a slot retries requests that are set aside. Otherwise a rollback would not help.
+    RetryAtStart,
+    /// A planned move waits for calls that cannot be repeated. Otherwise their outcomes would be unknown.
+    MoveWaits,
+    /// Status 502 or 504 to a call that cannot be repeated means that its outcome is unknown. Otherwise a customer who
+    /// has paid could be told that the bank has refused.
+    ProxyErrorIsUnknown,
+    /// Durations are measured without the time of day. Otherwise a jump of the clock would make a temporary 409 final,
+    /// or delete replies early.
+    MonotonicTime,
+    /// An attempt is recorded only if a majority has voted for it. Otherwise a faulty voter could block the request.
+    ElectAttempt,
+    /// An outcome is recorded only if a majority has voted for it. Otherwise a faulty voter could falsify the reply.
+    ElectOutcome,
+    /// Voters send the digest that is in the attempt. Otherwise the shim would refuse a version that fits the journal.
+    RecordedDigest,
+    /// Voters run only the version in the request's record. Otherwise an upgraded voter would be outvoted, and stop.
+    OneVersion,
+    /// A voter compares its result only with one for the same record of the request. Otherwise a slow voter would stop
+    /// after the others have changed the version.
+    SameRequest,
     /// Responses are acknowledged to shims only after the request is completed. Otherwise a successor's call would be
     /// treated as a new one.
     AcknowledgeLast,

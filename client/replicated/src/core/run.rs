@@ -4,20 +4,18 @@
 //! returns, and the handler is dropped there.
 
 use super::engine::ReplicaEngine;
-use super::job::{JournalStep, RequestJob, call_id};
-use super::ledger::{KeyLedger, LedgerEntry};
+use super::job::{RequestJob, call_id};
+use super::ledger::{KeyLedger, LedgerRefusal};
 use super::rules::ReplicaRule;
 use crate::call::CallId;
 use crate::context::Ctx;
 use crate::failed::Failed;
 use crate::json_text::JsonText;
-use crate::records::{self, AttemptRecord, CallRecord, HandlerMismatch, StepAction, StepAnswer};
+use crate::records::{AttemptRecord, HandlerMismatch, StepAction, StepAnswer};
 use futures::FutureExt;
 use futures::future::{self, BoxFuture, poll_fn};
 use futures::task::AtomicWaker;
-use oarlock_steps::{KeyChange, KeyCondition};
-use std::collections::BTreeMap;
-use std::mem::take;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
@@ -34,8 +32,6 @@ pub(crate) struct RunContext {
     pub(crate) key: String,
     pub(crate) epoch: u64,
     pub(crate) ledger: Arc<KeyLedger>,
-    /// True if each step waits until the log contains everything that the step depends on.
-    pub(crate) waits_for_log: bool,
 }
 
 pub(crate) struct HandlerRun {
@@ -63,7 +59,7 @@ pub(super) struct RunProgress {
     /// Backends that store responses for this request, each with one of its calls.
     pub(super) calls: BTreeMap<String, CallId>,
     /// Transactions that the handler has given up since its last barrier.
-    pub(super) dropped: BTreeMap<u32, StepAction>,
+    pub(super) dropped: BTreeSet<u32>,
     pub(super) stop: Option<RunStop>,
 }
 
@@ -74,6 +70,8 @@ pub(crate) enum RunStop {
     Misfit(HandlerMismatch),
     /// The request must be read again from the log.
     Reload,
+    /// The key belongs to another replica.
+    Fenced,
     /// Temporary problem. The handler is to run again.
     Again(String),
     /// The state is too large for a key. Contains its size in bytes.
@@ -85,16 +83,19 @@ pub(crate) struct BegunStep {
     pub(crate) step: u32,
     /// Result of the step, if it was executed before.
     pub(crate) known: Option<StepAnswer>,
-    /// Record that was written before the call was sent.
+    /// Attempt of an earlier run. If it is undone, it may be for another action.
     pub(crate) attempt: Option<AttemptRecord>,
 }
 
 /// End of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RunOutcome {
-    /// The result is in the ledger.
+    /// The reply is in the ledger.
     Ended,
-    Reload,
+    /// The request's record has changed in the log, for example because it is set aside, and must be read again.
+    Changed,
+    /// The log differs from what the run knows.
+    Refused(LedgerRefusal),
 }
 
 /// Notes the end of a run when it is dropped.
@@ -107,32 +108,26 @@ impl Drop for RunEnd<'_> {
 }
 
 impl HandlerRun {
-    /// Runs a request until it ends.
-    pub(crate) async fn run(place: RunContext, job: Arc<RequestJob>) -> RunOutcome {
-        let Some((version, work)) = place.engine.handler(&job.record.handler, job.record.version) else {
-            let handler = format!("there is no handler {:?} any more", job.record.handler);
-            let journal = format!("a request to {:?}", job.record.handler);
-            return Self::new(place, job, 0).set_aside(HandlerMismatch {
-                step: 0,
-                journal,
-                handler,
-                version: 0,
-            });
+    /// Runs a request until it ends, or until its record must be read again.
+    pub(crate) async fn run(place: RunContext, job: RequestJob) -> RunOutcome {
+        assert!(job.record.aside.is_none(), "a request that is set aside runs only after a retry");
+        let job = Arc::new(job);
+        let (version, work) = match Self::new(place.clone(), job.clone(), 0).choose_version().await {
+            Ok(chosen) => chosen,
+            Err(outcome) => return outcome,
         };
+
         for attempt in 1.. {
             let run = Arc::new(Self::new(place.clone(), job.clone(), version));
             let again = match run.clone().follow(&work).await {
-                Err(RunStop::Misfit(aside)) => return run.set_aside(aside),
-                Err(RunStop::Reload) => return RunOutcome::Reload,
+                Err(RunStop::Misfit(mismatch)) => return run.end_with_mismatch(mismatch).await,
+                Err(RunStop::Reload) => return RunOutcome::Refused(LedgerRefusal::Basis),
+                Err(RunStop::Fenced) => return RunOutcome::Refused(LedgerRefusal::Epoch),
                 Err(RunStop::TooLarge(length)) => {
-                    run.complete(Err(Failed::too_large("the state of this key", length)));
-                    return RunOutcome::Ended;
+                    return run.complete(Err(Failed::too_large("the state of this key", length))).await;
                 }
                 Err(RunStop::Again(reason)) | Ok(Err(Failed { again: Some(reason), .. })) => reason,
-                Ok(result) => {
-                    run.complete(result);
-                    return RunOutcome::Ended;
-                }
+                Ok(result) => return run.complete(result).await,
             };
             run.wait_to_retry(attempt, &again).await;
         }
@@ -195,148 +190,58 @@ impl HandlerRun {
         if self.lock().stop.is_some() {
             return future::pending().await;
         }
+
         let step = {
             let mut inner = self.lock();
             inner.next += 1;
             inner.next - 1
         };
-        let (known, attempt) = {
-            let journal = self.job.journal();
-            (journal.steps.get(&step).map(|step| step.record.clone()), journal.attempts.get(&step).cloned())
-        };
-        let before =
-            known.as_ref().map(|record| &record.made).or(attempt.as_ref().map(|attempt| &attempt.made));
-        let differs = |before: &&StepAction| {
-            before.hash != made.hash || (before.exact.is_some() && before.exact != made.exact)
-        };
-        if let Some(before) = before.filter(differs) {
-            let (journal, handler) = (before.what.clone(), made.what.clone());
-            return self
-                .stop(RunStop::Misfit(HandlerMismatch { step, journal, handler, version: self.version }))
-                .await;
+
+        if let Some(recorded) = self.recorded_action(step) {
+            self.expect_action(step, &recorded, made).await;
         }
+
+        let (outcome, attempt) = {
+            let journal = self.job.journal();
+            let attempt = journal.attempts.get(&step).map(|attempt| attempt.record.clone());
+            (journal.outcomes.get(&step).cloned(), attempt)
+        };
         let mut inner = self.lock();
         if attempt.is_some() && self.place.engine.is_interleaved {
             // The changes of this part of the handler have taken effect already.
             inner.writes.clear();
             inner.reads.clear();
         }
-        inner.clock = inner.clock.max(known.as_ref().map_or(0, |record| record.at));
-        BegunStep { step, known: known.map(|record| record.answer), attempt }
+        inner.clock = inner.clock.max(outcome.as_ref().map_or(0, |record| record.at));
+        BegunStep { step, known: outcome.map(|record| record.answer), attempt }
     }
 
-    /// Waits until the log contains everything that the next call or commit depends on. If `is_attempt` is set, also
-    /// records the attempt in the log. `once` means that the call may not be repeated.
-    pub(crate) async fn barrier(&self, step: u32, made: &StepAction, is_attempt: bool, once: bool) {
-        let engine = &self.place.engine;
-        let mut entry = self.unlogged();
-        entry.then.extend(self.mark_dropped_steps());
-        if is_attempt {
-            let key = engine.keys.attempt(&self.id(step));
-            let mut record = AttemptRecord { once, ..AttemptRecord::new(made.clone()) };
-            if engine.is_interleaved {
-                let mut inner = self.lock();
-                entry.writes = take(&mut inner.writes);
-                record.reads = take(&mut inner.reads);
-            }
-            if !ReplicaRule::Reads.holds() {
-                record.reads.clear();
-            }
-            entry.when.push(KeyCondition::Absent(key.clone()));
-            entry.then.push(KeyChange::Put(key, records::write(&record)));
-            self.job.journal().attempts.insert(step, record);
+    /// Returns the action that every run must make as this step, if the journal has one.
+    ///
+    /// A call that is undone had no effect, so another action may take its place. That does not hold if requests are
+    /// interleaved, because the handler's changes of the state have taken effect with the attempt.
+    pub(super) fn recorded_action(&self, step: u32) -> Option<StepAction> {
+        let journal = self.job.journal();
+        if let Some(outcome) = journal.outcomes.get(&step) {
+            return Some(outcome.made.clone());
         }
-        if !entry.then.is_empty() {
-            entry.when.push(self.is_open());
-            if let Err(length) = self.place.ledger.add(entry) {
-                return self.stop(RunStop::TooLarge(length)).await;
-            }
-        }
-        if ReplicaRule::Barrier.holds() {
-            self.place.ledger.stored().await;
+
+        let attempt = &journal.attempts.get(&step)?.record;
+        let has_changed_state =
+            self.place.engine.is_interleaved && ReplicaRule::InterleavedAttemptBinds.holds();
+        (!attempt.undone || has_changed_state).then(|| attempt.made.clone())
+    }
+
+    /// Ends the run unless the handler's action is the recorded one.
+    pub(super) async fn expect_action(&self, step: u32, recorded: &StepAction, made: &StepAction) {
+        if !recorded.is_repeated_by(made) {
+            self.stop_at_mismatch(step, recorded.what.clone(), made).await
         }
     }
 
-    /// Returns the changes that forbid later runs to commit the transactions that this one has given up. The next step
-    /// may be their replacement.
-    fn mark_dropped_steps(&self) -> Vec<KeyChange> {
-        let dropped = take(&mut self.lock().dropped);
-        let mut changes = Vec::new();
-        for (step, made) in dropped {
-            let mut journal = self.job.journal();
-            let record = journal.attempts.entry(step).or_insert_with(|| AttemptRecord::new(made));
-            record.dropped = true;
-            changes
-                .push(KeyChange::Put(self.place.engine.keys.attempt(&self.id(step)), records::write(record)));
-        }
-        changes
-    }
-
-    /// Records another attempt of a call that was not executed before, according to an operator.
-    pub(super) async fn attempt_again(&self, step: u32, record: AttemptRecord) {
-        let change = KeyChange::Put(self.place.engine.keys.attempt(&self.id(step)), records::write(&record));
-        self.job.journal().attempts.insert(step, record);
-        let entry = LedgerEntry { when: vec![self.is_open()], then: vec![change], ..LedgerEntry::default() };
-        self.place.ledger.add(entry).expect("it leaves the state alone");
-        self.place.ledger.stored().await;
-    }
-
-    /// Returns an entry with the results that are not in the log yet. The entry also removes the record that the
-    /// request waits.
-    pub(super) fn unlogged(&self) -> LedgerEntry {
-        let mut entry = LedgerEntry::default();
-        let journal = &mut *self.job.journal();
-        journal.wait.since = None;
-        if journal.wait.stored.take().is_some() {
-            entry.then.push(KeyChange::Delete(self.place.engine.keys.wait(&self.place.key, &self.job.id)));
-        }
-        for (step, known) in &mut journal.steps {
-            if !known.is_added {
-                known.is_added = true;
-                // The request has made progress, so its next reason to wait is stored without the usual interval.
-                journal.wait.stored_at = 0;
-                let key = self.place.engine.keys.call(&self.id(*step));
-                entry.when.push(KeyCondition::Absent(key.clone()));
-                entry.then.push(KeyChange::Put(key, records::write(&known.record)));
-            }
-        }
-        entry
-    }
-
-    /// Returns the condition that the request has not changed since it was read.
-    pub(super) fn is_open(&self) -> KeyCondition {
-        KeyCondition::Unchanged(
-            self.place.engine.keys.request(&self.place.key, &self.job.id),
-            self.job.revision,
-        )
-    }
-
-    /// Records the result of a step. It is written to the log with the next entry, or at once if necessary.
-    pub(crate) async fn note(&self, step: u32, made: StepAction, answer: StepAnswer) {
-        let is_voter = self.place.engine.voter.is_some();
-        // Clocks of replicas differ. If replicas vote, the handler's clock does not advance during a request.
-        let at = if is_voter { self.job.record.at } else { self.place.engine.now() };
-        let record = CallRecord { made, answer, at, version: self.version };
-        self.job.journal().steps.insert(step, JournalStep { record, is_added: false });
-        {
-            let mut inner = self.lock();
-            inner.clock = inner.clock.max(at);
-        }
-        if !ReplicaRule::AcknowledgeLast.holds() {
-            let calls = self.lock().calls.clone();
-            calls.into_iter().for_each(|(backend, id)| self.place.engine.runtime.acknowledge(&backend, id));
-        }
-        // Replicas that vote rely on the shims to store responses.
-        if self.place.waits_for_log && !is_voter {
-            self.store_results().await;
-        }
-    }
-
-    /// Writes the results that are not in the log yet, and waits for that.
-    pub(super) async fn store_results(&self) {
-        let mut entry = self.unlogged();
-        entry.when.push(self.is_open());
-        self.place.ledger.add(entry).expect("it leaves the state alone");
-        self.place.ledger.stored().await;
+    /// Ends the run because the handler makes another action than `journal` describes. This future never returns.
+    pub(super) async fn stop_at_mismatch<T>(&self, step: u32, journal: String, made: &StepAction) -> T {
+        let handler = made.what.clone();
+        self.stop(RunStop::Misfit(HandlerMismatch { step, journal, handler, version: self.version })).await
     }
 }

@@ -5,12 +5,16 @@ use crate::call::CallId;
 use crate::message::{Request, Response};
 use async_trait::async_trait;
 use futures::future::BoxFuture;
+use std::time::Duration;
 
 /// Runtime of a replica. A process may die between any two calls, and other processes may act in the meantime.
 #[async_trait]
 pub(crate) trait ReplicaRuntime: Send + Sync {
     /// Returns a random number that cannot be guessed.
     fn random(&self) -> u64;
+
+    /// Returns the time since the replica has started. Unlike the time of day, it never jumps.
+    fn uptime(&self) -> Duration;
 
     /// Waits before another attempt. Pauses grow with the number of attempts.
     async fn pause(&self, attempt: u32);
@@ -64,7 +68,7 @@ pub(crate) enum SendOutcome {
     Late(String),
     /// A shim has refused the call: it was made with another content before.
     Differs(String),
-    /// The call did not reach the backend.
+    /// The connection was refused, so no byte of the call has left.
     Unreached(String),
     /// The call has no response, and may have reached the backend.
     Broken(String),

@@ -4,15 +4,19 @@
 //! receipt, so this file keeps it from being committed after the handler has acted on its failure: by a later run, or
 //! by a replica that was paused.
 
+use super::rules::ReplicaRule;
 use super::run::{BegunStep, HandlerRun, RunStop};
 use crate::failed::{Failed, Result};
-use crate::records::{StepAction, StepAnswer, asked};
+use crate::records::{self, AttemptRecord, StepAction, StepAnswer, asked};
 use oarlock_steps::{KeyCondition, KeyWrite, KeyWriteReply};
 use std::sync::Arc;
 
 const ENDED: &str = "this run of the handler has ended";
 /// Number of attempts that determines the pause of a task that begins a step after its run has ended.
 const ENDED_PAUSE: u32 = 8;
+/// Maximum size of a result in the journal, in bytes: the servers' default limit for a request, minus some space for the
+/// rest of the write.
+const STORED_RESULT_BYTES_MAX: usize = 2 * 1024 * 1024 - 32 * 1024;
 
 /// Step in a database that has begun. If this value is dropped while the step is in doubt, the run ends: the handler
 /// could repeat it as a new step, and the next run learns the outcome from the receipt. Otherwise, a step without a
@@ -23,6 +27,7 @@ pub(crate) struct TransactionStep {
     made: StepAction,
     /// Reason why the handler cannot know whether the step is committed; `None` if it knows.
     doubt: Option<String>,
+    is_committed: bool,
 }
 
 impl HandlerRun {
@@ -48,15 +53,20 @@ impl HandlerRun {
         Failed::again(ENDED)
     }
 
-    /// Waits until the log contains everything that a transaction depends on.
-    async fn transaction_barrier(&self, step: u32, made: &StepAction, is_attempt: bool) {
-        let has_unlogged_result = self.job.journal().steps.values().any(|step| !step.is_added);
-        if is_attempt || has_unlogged_result || !self.lock().dropped.is_empty() {
-            self.barrier(step, made, is_attempt, false).await;
-        } else {
-            // The request has made no progress. A barrier would remove the reason why it waits.
-            self.place.ledger.stored().await;
+    /// Waits until the log contains the attempt of a transaction, and everything that the transaction depends on.
+    async fn transaction_barrier(&self, step: u32, made: &StepAction, attempt: Option<AttemptRecord>) {
+        // The attempt of a transaction is never marked as undone, so it is not written again. Only the marks of
+        // transactions that were given up may still have to be.
+        let is_recorded = attempt.as_ref().is_some_and(|attempt| !attempt.undone);
+        if (is_recorded && self.lock().dropped.is_empty()) || !ReplicaRule::TransactionFirst.holds() {
+            return self.place.ledger.stored().await;
         }
+
+        // The receipt makes the step safe to repeat, so a move of the slot need not wait for it.
+        drop(self.wait_for_permit().await);
+
+        let dropped = attempt.is_some_and(|attempt| attempt.dropped);
+        self.barrier(step, AttemptRecord { dropped, ..AttemptRecord::new(made.clone()) }).await;
     }
 }
 
@@ -73,14 +83,13 @@ impl TransactionStep {
             exact: None,
         };
         let BegunStep { step, known, attempt } = run.unless_ended(run.begin(&made)).await?;
-        let mut begun = Self { run: run.clone(), step, made, doubt: None };
+        let mut begun = Self { run: run.clone(), step, made, doubt: None, is_committed: false };
         begun.doubt();
         if let Some(StepAnswer::Result(result)) = known {
             return Some((begun, Some(result)));
         }
 
-        let is_attempt = run.place.engine.is_interleaved && attempt.is_none();
-        run.unless_ended(run.transaction_barrier(step, &begun.made, is_attempt)).await?;
+        run.unless_ended(run.transaction_barrier(step, &begun.made, attempt)).await?;
         Some((begun, None))
     }
 
@@ -137,13 +146,33 @@ impl TransactionStep {
         failed
     }
 
-    /// Records the result of the step as JSON, unless the journal has it.
-    pub(crate) async fn note_result(mut self, result: String) {
-        if !self.run.job.is_answered(self.step) {
-            let note = self.run.note(self.step, self.made.clone(), StepAnswer::Result(result));
-            self.run.unless_ended(note).await;
+    /// Checks that the journal can take a result. Must be called before the commit, which cannot be taken back.
+    pub(crate) fn check_size(&self, result: &str) -> Result<()> {
+        let stored = records::write(&self.made).len() + records::write(&result).len();
+        if stored > STORED_RESULT_BYTES_MAX {
+            let limit = format!("{STORED_RESULT_BYTES_MAX} is the limit");
+            let why = format!("the result of a step would have {stored} bytes in the journal, and {limit}");
+            return Err(Failed::new(500, why));
+        }
+        Ok(())
+    }
+
+    /// Stores the result of a committed step as JSON, unless the journal has it. An error means that the handler must
+    /// not go on with this result, and that its run ends.
+    pub(crate) async fn note_result(mut self, result: String) -> Result<()> {
+        self.is_committed = true;
+
+        // A release before 0.6 may have committed a result that is too large. Then only the receipt has it.
+        if !self.run.job.is_answered(self.step) && self.check_size(&result).is_ok() {
+            let own = StepAnswer::Result(result);
+            let stored = self.run.unless_ended(self.run.note(self.step, &self.made, own.clone())).await;
+            if stored.flatten() != Some(own) {
+                let why = format!("{}: the journal does not have the result of this run", self.made.what);
+                return Err(self.fail(Failed::again(why)));
+            }
         }
         self.settle();
+        Ok(())
     }
 }
 
@@ -153,8 +182,8 @@ impl Drop for TransactionStep {
             return self.run.halt(RunStop::Again(reason));
         }
         let is_marked = self.run.job.journal().is_dropped(self.step);
-        if !is_marked && !self.run.job.is_answered(self.step) {
-            self.run.lock().dropped.insert(self.step, self.made.clone());
+        if !is_marked && !self.is_committed && !self.run.job.is_answered(self.step) {
+            self.run.lock().dropped.insert(self.step);
         }
     }
 }

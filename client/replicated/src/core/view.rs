@@ -46,7 +46,7 @@ impl HandlerRun {
             .attempts
             .range(next..)
             .next()
-            .map(|(_, attempt)| attempt.reads.get(name).cloned());
+            .map(|(_, attempt)| attempt.record.reads.get(name).cloned());
         let value = match attempt {
             Some(Some(value)) if ReplicaRule::Reads.holds() => value,
             Some(None) if ReplicaRule::Reads.holds() => {

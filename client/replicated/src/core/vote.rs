@@ -1,14 +1,15 @@
 //! Voting: all replicas run every request, and a majority must agree before any call or reply is sent.
 //!
 //! Before a request is completed, each replica writes its result: its *vote*. The result of a majority goes into the
-//! log. A replica with another result has another version, another clock, or faulty memory; it stops and reports the
-//! difference. Shims count the votes on calls in the same way.
+//! log. A replica with another result has other code, another clock, or faulty memory; it stops and reports the
+//! difference. The steps before that are voted on in `election`, and shims count the copies of each call.
 //!
-//! Only votes on the same state are compared. A slow replica may have run the request on an older state, which is not a
-//! fault.
+//! Only votes on the same state and the same record of the request are compared. A slow replica may have run the request
+//! on an older state, or with the version that it had before, which is not a fault.
 
 use super::engine::ReplicaEngine;
 use super::job::parse;
+use super::rules::ReplicaRule;
 use crate::message::shortened;
 use crate::records::{self, ReplyRecord, VoteRecord};
 use oarlock_client::KeyValue;
@@ -25,6 +26,12 @@ pub(crate) struct Voter {
     pub(crate) replica: String,
     /// Number of replicas.
     pub(crate) of: usize,
+}
+
+impl Voter {
+    pub(super) fn is_majority(&self, count: usize) -> bool {
+        count > self.of / 2
+    }
 }
 
 /// Result of a replica.
@@ -110,7 +117,7 @@ impl ReplicaEngine {
         let Some((digest, (count, theirs))) = groups.iter().max_by_key(|(_, (count, _))| *count) else {
             return Ok(None);
         };
-        if *count <= voter.of / 2 {
+        if !voter.is_majority(*count) {
             let request = format!("request {:?} of {key:?}", ballot.id);
             let different: Vec<&String> = groups.values().map(|(_, what)| what).collect();
             let split =
@@ -131,7 +138,7 @@ impl ReplicaEngine {
         let seen = self.until_done(|| self.environment.read(vec![KeySpan::one(name.clone())])).await;
         let reply = seen.get(&name).and_then(|found| parse::<ReplyRecord>(&name, &found.value).ok());
         match reply.and_then(|record| record.vote) {
-            Some(theirs) if theirs.basis == ballot.vote.basis && theirs.digest != ballot.vote.digest => {
+            Some(theirs) if has_same_inputs(&ballot.vote, &theirs) && theirs.digest != ballot.vote.digest => {
                 self.halt_alone(voter, key, ballot, "the majority has", &theirs.what);
                 VoteVerdict::Alone
             }
@@ -144,9 +151,15 @@ impl ReplicaEngine {
         let (replica, id) = (&voter.replica, &ballot.id);
         self.halt(format!(
             "replica {replica:?} stops: in request {id:?} of {key:?} it has come to \"{own}\", where {others} \
-             \"{theirs}\". Look for another version, clock, time zone or random number, or for bad memory"
+             \"{theirs}\". Look for other code under the same version, another clock, time zone or random number, or for bad memory"
         ));
     }
+}
+
+/// Returns whether two runs had the same state and the same version, so that their results must be equal.
+fn has_same_inputs(own: &VoteRecord, theirs: &VoteRecord) -> bool {
+    let is_same_request = theirs.request.is_none() || theirs.request == own.request;
+    theirs.basis == own.basis && (is_same_request || !ReplicaRule::SameRequest.holds())
 }
 
 /// Returns the parts of two texts that begin shortly before their first difference.

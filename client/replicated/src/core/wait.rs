@@ -3,11 +3,11 @@
 //! Each failed attempt is written to the process's own log messages. A reason is stored in Oarlock only after it has
 //! lasted for some time, and is updated rarely.
 
-use super::job::{JournalStep, parse};
+use super::job::WaitState;
 use super::run::{HandlerRun, RunStop};
 use crate::message::shortened_to;
-use crate::records::{self, AttemptRecord, BODY_BYTES_MAX, CallRecord, StepAnswer, UnknownStep, WaitRecord};
-use oarlock_steps::{KeyChange, KeySpan, KeyWrite};
+use crate::records::{self, AttemptRecord, CallRecord, StepAnswer, UnknownStep, WaitRecord};
+use oarlock_steps::{KeyChange, KeyCondition, KeySpan, KeyWrite};
 
 /// Minimum waiting time before a reason is stored.
 const STORE_AFTER_MICROS: u64 = 1_000_000;
@@ -26,44 +26,32 @@ impl HandlerRun {
     /// Reports why the request waits, and pauses before the next attempt.
     pub(super) async fn wait_to_retry(&self, attempt: u32, reason: &str) {
         self.report(&format!("{reason}. It is tried again"));
-
-        // A request may fail for longer than databases keep their receipts, and services their idempotency keys. The
-        // next replica would then repeat the last step.
-        if self.has_unlogged_effect() {
-            self.store_results().await;
-        }
-
         self.store_reason(reason, None).await;
         self.place.engine.runtime.pause(attempt).await;
     }
 
-    /// Waits before a call is tried again. Ends the run instead if other voters have stored its response: the shim then
-    /// forgets that, and this voter would repeat the call alone for ever.
+    /// Waits before a call is tried again. Ends the run instead if the journal has the call's outcome by then, so that
+    /// the next run takes it from there.
     pub(super) async fn wait_to_retry_call(&self, step: u32, attempt: u32, reason: &str) {
         self.wait_to_retry(attempt, reason).await;
 
         let engine = &self.place.engine;
-        if engine.voter.is_some() {
-            let call = engine.keys.call(&self.id(step));
-            let wanted = vec![KeySpan::one(call.clone()).keys_only()];
-            let seen = engine.until_done(|| engine.environment.read(wanted.clone())).await;
-            if seen.get(&call).is_some() {
-                self.stop(RunStop::Reload).await
-            }
+        let wanted = vec![KeySpan::one(engine.keys.call(&self.id(step))).keys_only()];
+        if !engine.until_done(|| engine.environment.read(wanted.clone())).await.records.is_empty() {
+            self.stop(RunStop::Reload).await
         }
     }
 
-    /// Returns whether a step has succeeded, and its result must be stored because only this process has it.
-    fn has_unlogged_effect(&self) -> bool {
-        let is_voter = self.place.engine.voter.is_some();
-        let journal = self.job.journal();
-        journal.steps.values().filter(|step| !step.is_added).any(|step| match &step.record.answer {
-            // The server may refuse a larger record, which would block the request.
-            StepAnswer::Result(_) => records::write(&step.record).len() <= BODY_BYTES_MAX,
-            // Voters rely on their shims. An error may be why the request fails, so the next replica asks again.
-            StepAnswer::Response(response) => !is_voter && response.status < 400,
-            StepAnswer::Unknown(_) | StepAnswer::Refused(_) => false,
-        })
+    /// Records that the request makes progress, so that its next reason to wait is stored without the usual interval.
+    /// Returns the change that removes the last reason, if the log may have one.
+    pub(super) fn end_wait(&self) -> Option<KeyChange> {
+        let engine = &self.place.engine;
+        let wait = &mut self.job.journal().wait;
+        *wait = WaitState { is_stored: wait.is_stored, ..WaitState::default() };
+
+        // If replicas vote, another one may have written the record.
+        let may_be_stored = wait.is_stored || engine.voter.is_some();
+        may_be_stored.then(|| KeyChange::Delete(engine.keys.wait(&self.place.key, &self.job.id)))
     }
 
     /// Reports that an operator must enter the outcome of a call, and pauses.
@@ -71,12 +59,13 @@ impl HandlerRun {
         if attempt == 1 {
             self.report(&format!("{reason}. It waits until somebody says what became of this call"));
         }
-        // A late write of this request may have removed the record.
-        let (engine, name) = (&self.place.engine, self.place.engine.keys.wait(&self.place.key, &self.job.id));
+
+        // A late write of this request may have removed or replaced the record.
+        let engine = &self.place.engine;
+        let name = engine.keys.wait(&self.place.key, &self.job.id);
         let seen = engine.until_done(|| engine.environment.read(vec![KeySpan::one(name.clone())])).await;
-        if seen.get(&name).is_none() {
-            self.job.journal().wait.stored = None;
-        }
+        self.job.journal().wait.stored = seen.get(&name).and_then(|found| records::read(&found.value));
+
         self.store_reason(reason, Some(unknown)).await;
         engine.runtime.pause(attempt).await;
     }
@@ -103,10 +92,19 @@ impl HandlerRun {
             (wait.stored_at, wait.is_stored, wait.stored) = (now, true, Some(record.clone()));
             record
         };
+
+        // A late write must not list a call as unknown that an operator has let the replica send again.
+        let mut when = vec![self.is_open()];
+        if let Some(unknown) = record.unknown.as_ref().filter(|unknown| !unknown.has_shim) {
+            let attempt = engine.keys.attempt(&self.id(unknown.step));
+            let revision = self.job.journal().attempt_revision(unknown.step);
+            when.extend(revision.map(|revision| KeyCondition::Unchanged(attempt, revision)));
+        }
+
         let name = engine.keys.wait(&self.place.key, &self.job.id);
         let write = KeyWrite {
             guards: engine.guards(&self.place.key, self.place.epoch),
-            when: vec![self.is_open()],
+            when,
             then: vec![KeyChange::Put(name, records::write(&record))],
             ..KeyWrite::default()
         };
@@ -119,21 +117,18 @@ impl HandlerRun {
     /// Returns the outcome of an unknown call that an operator has entered, if there is one.
     pub(super) async fn operator_answer(&self, step: u32) -> Option<StepAnswer> {
         let engine = &self.place.engine;
-        let (call, attempt) = (engine.keys.call(&self.id(step)), engine.keys.attempt(&self.id(step)));
+        let call = engine.keys.call(&self.id(step));
+        let attempt = engine.keys.attempt(&self.id(step));
         let wanted = vec![KeySpan::one(call.clone()), KeySpan::one(attempt.clone())];
         let seen = engine.until_done(|| engine.environment.read(wanted.clone())).await;
+
         if let Some(found) = seen.get(&call) {
-            let Ok(record) = parse::<CallRecord>(&call, &found.value) else {
-                return self.stop(RunStop::Reload).await;
-            };
-            let (answer, at) = (record.answer.clone(), record.at);
-            self.job.journal().steps.insert(step, JournalStep { record, is_added: true });
-            let mut inner = self.lock();
-            inner.clock = inner.clock.max(at);
-            return Some(answer);
+            let outcome: CallRecord = self.parse_or_reload(Some(&found.value)).await;
+            return Some(self.take_outcome(step, outcome));
         }
-        let noted = seen.get(&attempt).and_then(|found| parse::<AttemptRecord>(&attempt, &found.value).ok());
-        if noted.is_none_or(|attempt| attempt.undone) {
+
+        let attempt = seen.get(&attempt).and_then(|found| records::read::<AttemptRecord>(&found.value));
+        if attempt.is_none_or(|attempt| attempt.undone) {
             // The call was not executed, and has to be sent now.
             return self.stop(RunStop::Reload).await;
         }

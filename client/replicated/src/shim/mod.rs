@@ -33,8 +33,8 @@
 mod backend;
 pub mod caller;
 mod connections;
-mod content;
-mod core;
+pub(crate) mod content;
+pub(crate) mod core;
 pub mod event;
 mod explaining_stream;
 mod frontend;
@@ -42,15 +42,15 @@ mod headers;
 mod metrics;
 pub mod operator;
 mod peers;
-mod records;
+pub(crate) mod records;
 mod request_name;
-mod response;
+pub(crate) mod response;
 pub mod route;
 mod session_keeper;
 mod shared_calls;
 mod upkeep;
 mod url;
-mod votes;
+pub(crate) mod votes;
 
 pub use caller::{Caller, Quorum};
 pub use event::Event;
@@ -310,6 +310,7 @@ impl Shim {
             upstream: upstream(self.timeout.min(OUTCOME_QUERY_TIMEOUT)),
             keep: self.keep,
             patience: self.timeout * 2,
+            started: Instant::now(),
         };
         let frontend = ShimFrontend {
             protocol: Arc::new(store.protocol()),

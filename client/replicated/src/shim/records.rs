@@ -6,14 +6,15 @@
 //! keys/{key}                          a call that a caller without a journal named by an Idempotency-Key
 //! open/calls/…, open/keys/…           one for each call that has no answer yet, or never will
 //! shims/{session}                     a shim that runs, and where others reach it; goes with its session
-//! marks/{time}                        a revision of that time, from which the age of records follows
+//! clock                               running time of the shims, from which the age of records follows
+//! marks/{time}                        says that a shim has searched for old records in this period
 //! ```
 //! The first line of a record is JSON. It is followed by the unchanged body of the response.
 
 pub(crate) use oarlock_proto::records::shim::{CallAttempt, CallContent, OpenRecord};
 
 use crate::call::{CallId, decode_part, encode_part};
-use crate::try_later::TryLater;
+use crate::try_later::{TryLater, is_interruption};
 use bytes::Bytes;
 use oarlock_proto::records::shim::{RecordHeader, WrittenState};
 use oarlock_steps::micros;
@@ -85,6 +86,11 @@ impl StoredReply {
     pub(crate) fn try_later(&self) -> Option<TryLater> {
         TryLater::of(self.status, &self.headers)
     }
+
+    /// Returns whether this response comes from a proxy that has none from the backend.
+    pub(crate) fn is_interruption(&self) -> bool {
+        is_interruption(self.status, &self.headers)
+    }
 }
 
 impl ShimKeys {
@@ -125,6 +131,10 @@ impl ShimKeys {
 
     pub(crate) fn shim(&self, session: u64) -> String {
         format!("{}/shims/{session}", self.root)
+    }
+
+    pub(crate) fn clock(&self) -> String {
+        format!("{}/clock", self.root)
     }
 
     pub(crate) fn marks(&self) -> String {

@@ -123,7 +123,7 @@ impl From<ForwardError> for ShimResponse {
 }
 
 /// Creates the response for the caller. `is_key` means that the caller has sent an `Idempotency-Key`.
-pub(super) fn response(answer: CallAnswer, is_key: bool) -> Response<Body> {
+pub(crate) fn response(answer: CallAnswer, is_key: bool) -> Response<Body> {
     let own = match answer {
         CallAnswer::Reply(reply) => return headers::to_response(reply),
         CallAnswer::Again(_, Some(reply)) => {

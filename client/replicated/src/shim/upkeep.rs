@@ -21,8 +21,10 @@ use tokio::time::{Instant, sleep};
 
 /// Interval between reads of the list of shims.
 const PEERS_EVERY: Duration = Duration::from_secs(1);
-/// Interval between searches for unfinished calls of other shims, and for old records.
+/// Interval between searches for unfinished calls of other shims.
 const SWEEP_EVERY: Duration = Duration::from_secs(10);
+/// Interval at which the age of records advances, unless they are kept for less than that. Each time costs a write.
+const AGE_EVERY: Duration = Duration::from_secs(60);
 
 /// Settings for the background work.
 pub(super) struct ShimUpkeep {
@@ -33,6 +35,7 @@ pub(super) struct ShimUpkeep {
     pub(super) keep: Duration,
     /// Maximum time for which a call may be running.
     pub(super) patience: Duration,
+    pub(super) started: Instant,
 }
 
 impl ShimUpkeep {
@@ -40,6 +43,7 @@ impl ShimUpkeep {
     pub(super) async fn run(self, frontend: Arc<ShimFrontend>) {
         let has_votes = self.callers.values().any(|caller| caller.quorum.is_some());
         let mut swept = Instant::now();
+        let mut aged: Option<Instant> = None;
         loop {
             if has_votes && let Ok(shims) = frontend.store.shims().await {
                 frontend.peers.learn(shims);
@@ -47,7 +51,11 @@ impl ShimUpkeep {
             if swept.elapsed() >= SWEEP_EVERY {
                 let settled = frontend.protocol.settle_left(&self, self.patience).await;
                 let settled = settled.map(|unknown| frontend.metrics.unknown.store(unknown, Relaxed));
-                let removed = frontend.protocol.remove_old(&self, self.keep).await;
+                let mut removed = Ok(0);
+                if aged.is_none_or(|aged| aged.elapsed() >= AGE_EVERY.min(self.keep)) {
+                    removed = frontend.protocol.remove_old(&self, self.keep).await;
+                    aged = Some(Instant::now());
+                }
                 if let Err(error) = settled.and(removed) {
                     (frontend.tell)(&Event::Late { why: error.to_string() });
                 }
@@ -77,5 +85,9 @@ impl SweepSettings for ShimUpkeep {
 
     fn keys(&self, service: &str) -> Option<ServiceKeys> {
         self.callers.get(service).map(Caller::keys)
+    }
+
+    fn uptime(&self) -> Duration {
+        self.started.elapsed()
     }
 }

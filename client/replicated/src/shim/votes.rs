@@ -8,14 +8,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Content of the call, by replica.
-type ReplicaCalls = BTreeMap<String, CallContent>;
+pub(crate) type ReplicaCalls = BTreeMap<String, CallContent>;
 
 /// Groups of replicas that make the same call, each with the call's content.
-pub(super) type VoteGroups = Vec<(CallContent, Vec<String>)>;
+pub(crate) type VoteGroups = Vec<(CallContent, Vec<String>)>;
 
 /// Result of a vote, for one voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum QuorumVerdict {
+pub(crate) enum QuorumVerdict {
     /// A quorum makes the same call as this replica.
     Agreed,
     /// A quorum for this replica's call is no longer possible.
@@ -77,7 +77,7 @@ impl Drop for CallBallot {
 }
 
 /// Counts the votes so far, for a replica whose call has this `content`.
-fn count(ballots: &ReplicaCalls, quorum: Quorum, content: &CallContent) -> QuorumVerdict {
+pub(crate) fn count(ballots: &ReplicaCalls, quorum: Quorum, content: &CallContent) -> QuorumVerdict {
     let mut groups = BTreeMap::<&CallContent, Vec<String>>::new();
     for (replica, wanted) in ballots {
         groups.entry(wanted).or_default().push(replica.clone());

@@ -1,269 +1,282 @@
-//! Simulated service that counts how often it executes each call, and the shims in front of it.
+//! Way of a call to the bank: through a proxy that may fail, and through shims that run the protocol that ships.
 
-use super::runtime::{World, WorldHandle};
-use crate::call::CallId;
+use super::bank::{self, BANK_EFFECT};
+use super::runtime::{World, WorldHandle, keys};
+use crate::call::{CallId, SHIM_VERSION};
+use crate::caller::from_shim;
 use crate::core::runtime::{OutgoingCall, SendOutcome};
 use crate::message::Response;
-use crate::records::ServiceKeys;
+use crate::shim::content::CallComparison;
+use crate::shim::core::service::{BackendCall, ForwardError};
+use crate::shim::core::{CallOrigin, ShimCall, ShimProtocol};
+use crate::shim::records::{CallContent, CallName, ShimKeys, StoredReply};
+use crate::shim::votes::{QuorumVerdict, ReplicaCalls, count};
+use crate::shim::{Quorum, Repetition, response};
+use async_trait::async_trait;
+use futures::FutureExt;
 use futures::channel::oneshot;
-use oarlock_steps::testing::{ActorId, EffectKind, LATE};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use http::HeaderValue;
+use oarlock_steps::KeySpan;
+use oarlock_steps::testing::{ActorId, EffectKind, LATE, SimulatedEnvironment};
+use rand::Rng;
+use rand::seq::IndexedRandom;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 pub(super) const SHIMS: [ActorId; 2] = [3, 4];
+/// Time for which a shim waits for another copy's response.
+const SHIM_TIMEOUT: Duration = Duration::from_millis(200);
+/// Number of pauses for which a shim waits for a quorum.
+const QUORUM_PAUSES: u32 = 8;
 
-/// Way in which the service is called, and its handling of a call with an unknown outcome.
+/// Way in which the bank is called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CallRoute {
-    /// Through a shim that may repeat the call.
+    /// Through a shim that may repeat the call, to a bank that recognises copies.
     Repeat,
     /// Through a shim that may not repeat the call, and cannot query its outcome.
     Once,
-    /// Directly, to a service that executes each copy.
+    /// Directly, to a bank that executes each copy.
     Plain,
-    /// Directly, to a service that executes each copy, although the settings say that there is a shim.
+    /// Directly, to a bank that executes each copy, although the settings say that there is a shim.
     ShimMissing,
-    /// Directly, to a service that recognises copies of a call, and refuses them while it executes the first one.
+    /// Directly, to a bank that recognises copies of a call, and refuses them while it executes the first one.
     Recognised,
 }
 
-/// Defects of shims and their HTTP client that a test injects.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct ServiceDefects {
-    /// The records of a shim are deleted with its session.
-    pub(super) record_ends: bool,
-    /// Shims repeat calls that may not be repeated.
-    pub(super) forward_again: bool,
-    /// Shims do not check that request and epoch are current.
-    pub(super) no_guard: bool,
-    /// Shims do not check that the journal lacks a response.
-    pub(super) guard_without_journal: bool,
-    /// A response is forwarded before it is stored, and then the shim dies.
-    pub(super) answer_first: bool,
-    /// The HTTP client repeats requests itself.
-    pub(super) client_repeats: bool,
+/// Running shims.
+#[derive(Default)]
+pub(super) struct ShimsModel {
+    pub(super) protocols: BTreeMap<ActorId, Arc<ShimProtocol>>,
+    /// Ballots on each call. They last as long as a shim serves one of them.
+    polls: BTreeMap<CallName, Weak<Mutex<ReplicaCalls>>>,
+    sessions: u64,
 }
 
-/// Execution of a call by the backend.
-#[derive(Clone, Debug)]
-pub(super) struct Execution {
-    pub(super) id: CallId,
-    pub(super) path: String,
-    pub(super) body: String,
-    /// Response to the call, which is unique.
-    pub(super) answer: u64,
+/// Error with which a proxy answers a call.
+#[derive(Clone, Copy)]
+struct ProxyError {
+    status: u16,
+    is_passed_on: bool,
 }
 
-pub(super) struct CalledServiceModel {
-    pub(super) route: CallRoute,
-    pub(super) defects: ServiceDefects,
-    pub(super) executions: Vec<Execution>,
-    records: BTreeMap<CallId, Record>,
-    /// Responses to calls that the backend itself recognises. `None` while the call is being executed.
-    recognised: BTreeMap<CallId, Option<Response>>,
-    /// Replicas that vote, by call and by the content of their requests.
-    votes: BTreeMap<CallId, BTreeMap<String, BTreeSet<ActorId>>>,
-    arrivals: usize,
+/// The bank, as a shim calls it.
+struct BankBehindShim {
+    world: WorldHandle,
+    call: OutgoingCall,
 }
 
-enum Record {
-    /// A shim forwards the call. The flag is cleared when the shim dies.
-    Forwarding(Arc<AtomicBool>),
-    Kept {
-        hash: String,
-        sent: SendOutcome,
-    },
+pub(super) fn shim_keys() -> ShimKeys {
+    ShimKeys::new("/shim")
 }
 
-/// Next action of a shim for a copy of a call.
-enum Next {
-    Answer(SendOutcome),
-    Forward,
-    Wait,
-}
+/// Starts a shim with a new session, and ends the session of its predecessor.
+pub(super) fn start_shim(handle: &WorldHandle, shim: ActorId) {
+    let mut world = handle.lock();
+    world.model.shims.sessions += 1;
+    let key = shim_keys().shim(world.model.shims.sessions);
+    world.oarlock.put(&key, "{}");
 
-impl CalledServiceModel {
-    pub(super) fn new(route: CallRoute, defects: ServiceDefects) -> Self {
-        Self {
-            route,
-            defects,
-            executions: Vec::new(),
-            records: BTreeMap::new(),
-            recognised: BTreeMap::new(),
-            votes: BTreeMap::new(),
-            arrivals: 0,
-        }
-    }
-
-    /// Executes a call.
-    pub(super) fn run(&mut self, call: &OutgoingCall) -> Response {
-        let answer = self.executions.len() as u64 + 1;
-        let body = String::from_utf8_lossy(&call.request.body).into_owned();
-        let path = call.request.path.clone();
-        self.executions.push(Execution { id: call.id.clone(), path, body, answer });
-        Response { status: 200, headers: Vec::new(), body: answer.to_string().into() }
-    }
-
-    /// Returns a shim. Calls are distributed over both shims in turn.
-    pub(super) fn shim(&mut self) -> ActorId {
-        self.arrivals += 1;
-        SHIMS[self.arrivals % 2]
-    }
-
-    /// Counts the vote of a replica, if it votes. Returns a response unless two of three replicas make the same call.
-    fn vote(&mut self, replica: ActorId, call: &OutgoingCall) -> Option<SendOutcome> {
-        let digest = call.digest.as_ref()?;
-        let own = format!("{digest} {}", call.request.hash());
-        let votes = self.votes.entry(call.id.clone()).or_default();
-        votes.entry(own.clone()).or_default().insert(replica);
-        match votes.iter().find(|(_, replicas)| replicas.len() > 1) {
-            Some((group, _)) if *group == own => None,
-            Some(_) => Some(SendOutcome::Differs("two others do something else".to_owned())),
-            None => Some(SendOutcome::Broken("no quorum yet".to_owned())),
-        }
-    }
-
-    /// Deletes the responses for the request of a call.
-    pub(super) fn acknowledge(&mut self, call: &CallId) {
-        let is_theirs = |other: &CallId| (&other.key, &other.request) == (&call.key, &call.request);
-        self.records.retain(|other, record| !is_theirs(other) || matches!(record, Record::Forwarding(_)));
+    let environment = Arc::new(SimulatedEnvironment::new(handle));
+    let protocol = ShimProtocol::new(environment, Box::new(move || key.clone()), shim_keys());
+    if let Some(before) = world.model.shims.protocols.insert(shim, Arc::new(protocol)) {
+        world.oarlock.delete(&(before.shim_key)());
     }
 }
 
-/// Runs one transaction of a shim: reads the record of a call, and writes "forwarding" if there is none.
-fn take_call(world: &mut World, replica: ActorId, call: &OutgoingCall, me: &Arc<AtomicBool>) -> Next {
-    let (keys, defects) = (ServiceKeys::new("/s"), world.model.backend.defects);
-    if let Some(sent) = world.model.backend.vote(replica, call) {
-        return Next::Answer(sent);
+/// Draws whether a proxy fails. A caller that cannot repeat its call takes 503 as final, so the proxy has not passed such
+/// a call on.
+fn proxy_error(world: &mut World, is_repeatable: bool) -> Option<ProxyError> {
+    let model = &mut world.model;
+    if !model.has_proxy_errors || !model.random.random_bool(0.1) {
+        return None;
     }
-    let is_open = world.oarlock.get(&keys.request(&call.id.key, &call.id.request)).is_some();
-    let is_answered = world.oarlock.get(&keys.call(&call.id)).is_some() && !defects.guard_without_journal;
-    if !defects.no_guard
-        && (!is_open || is_answered || call.epoch.is_some_and(|epoch| epoch != world.oarlock.shard_epoch))
-    {
-        return Next::Answer(SendOutcome::Late("too late".to_owned()));
-    }
-    let unknown = || Record::Kept {
-        hash: call.request.hash(),
-        sent: SendOutcome::Unknown("a shim died while it was forwarding".to_owned()),
+    let status = *[502, 503, 504].choose(&mut model.random).expect("three");
+    let is_passed_on = model.random.random() && (is_repeatable || status != 503);
+    Some(ProxyError { status, is_passed_on })
+}
+
+/// Sends a call once.
+pub(super) async fn send(handle: &WorldHandle, replica: ActorId, call: OutgoingCall) -> SendOutcome {
+    let broken = || SendOutcome::Broken("lost".to_owned());
+    let is_refused = {
+        let model = &mut handle.lock().model;
+        model.random.random_bool(model.refusals)
     };
-    match world.model.backend.records.get(&call.id) {
-        Some(Record::Kept { hash, sent }) if *hash == call.request.hash() => {
-            return Next::Answer(sent.clone());
-        }
-        Some(Record::Kept { .. }) => return Next::Answer(SendOutcome::Differs("another body".to_owned())),
-        Some(Record::Forwarding(other)) if other.load(Ordering::Relaxed) => return Next::Wait,
-        Some(Record::Forwarding(_)) if defects.record_ends || defects.forward_again => {}
-        Some(Record::Forwarding(_)) if world.model.backend.route == CallRoute::Repeat => {}
-        Some(Record::Forwarding(_)) => {
-            world.model.backend.records.insert(call.id.clone(), unknown());
-            return Next::Wait;
-        }
-        None => {}
+    if is_refused {
+        handle.effect(EffectKind::Read, "cannot connect", |_| ()).await;
+        return SendOutcome::Unreached("refused".to_owned());
     }
-    world.model.backend.records.insert(call.id.clone(), Record::Forwarding(me.clone()));
-    Next::Forward
+
+    let (answer, answered) = oneshot::channel();
+    let route = handle.lock().model.route;
+    let is_direct = matches!(route, CallRoute::Plain | CallRoute::ShimMissing);
+    let name = if is_direct { BANK_EFFECT } else { "calls" };
+    let world_handle = handle.clone();
+    let arrive = move |world: &mut World| {
+        let Some(error) = proxy_error(world, !is_direct) else {
+            return receive(&world_handle, world, replica, call, answer);
+        };
+        let sent = if call.has_shim {
+            from_shim(http::Response::builder().status(error.status).body("proxy".into()).expect("valid"))
+        } else {
+            SendOutcome::Answered(Response::new(error.status, [], "proxy".into()))
+        };
+        // The sender may be dead.
+        drop(answer.send(sent));
+        if error.is_passed_on {
+            receive(&world_handle, world, replica, call, oneshot::channel().0);
+        }
+    };
+    if handle.effect(EffectKind::Write, name, arrive).await.is_none() {
+        return broken();
+    }
+
+    let Ok(sent) = answered.await else { return broken() };
+    handle.effect(EffectKind::Read, "hears", move |_| sent).await.unwrap_or_else(broken)
 }
 
-/// Stores a response, if the record still belongs to this shim.
-fn keep_answer(world: &mut World, call: &OutgoingCall, me: &Arc<AtomicBool>, response: Response) {
-    let backend = &mut world.model.backend;
-    if let Some(Record::Forwarding(other)) = backend.records.get(&call.id)
-        && Arc::ptr_eq(other, me)
-    {
-        let kept = Record::Kept { hash: call.request.hash(), sent: SendOutcome::Answered(response) };
-        backend.records.insert(call.id.clone(), kept);
-    }
-}
-
-/// Handles a call in a backend that recognises copies.
-pub(super) fn recognise(
-    world: &WorldHandle,
-    known: &mut World,
+/// Handles a call that has passed the proxy.
+fn receive(
+    handle: &WorldHandle,
+    world: &mut World,
+    replica: ActorId,
     call: OutgoingCall,
     answer: oneshot::Sender<SendOutcome>,
 ) {
-    if let Some(before) = known.model.backend.recognised.get(&call.id) {
-        let busy = Response { status: 409, headers: Vec::new(), body: "the first one is under way".into() };
-        // The sender may be dead.
-        return drop(answer.send(SendOutcome::Answered(before.clone().unwrap_or(busy))));
-    }
-    known.model.backend.recognised.insert(call.id.clone(), None);
-    known.spawn(LATE, carry_out(world.clone(), Arc::new(call), answer));
+    let response = match world.model.route {
+        CallRoute::Plain | CallRoute::ShimMissing => bank::execute_call(world, &call),
+        CallRoute::Recognised => match world.model.bank.recognised.get(&call.id) {
+            Some(Some(before)) => before.clone(),
+            Some(None) => Response::new(409, [], "the first one is under way".into()),
+            None => {
+                world.model.bank.recognised.insert(call.id.clone(), None);
+                return world.spawn(LATE, carry_out(handle.clone(), call, answer));
+            }
+        },
+        CallRoute::Once | CallRoute::Repeat => {
+            // All votes on a call meet at one shim.
+            let is_vote = call.digest.is_some();
+            let shim = if is_vote { SHIMS[0] } else { *SHIMS.choose(&mut world.model.random).expect("two") };
+            let serve = serve(handle.clone(), world.model.shims.protocols[&shim].clone(), replica, call);
+            return world.spawn(shim, serve.map(|sent| drop(answer.send(sent))));
+        }
+    };
+    // The sender may be dead.
+    drop(answer.send(SendOutcome::Answered(response)));
 }
 
-/// Executes a call in the backend, even if the sender is dead.
-async fn carry_out(world: WorldHandle, call: Arc<OutgoingCall>, answer: oneshot::Sender<SendOutcome>) {
+/// Executes a call in a bank that recognises copies, even if the sender is dead.
+async fn carry_out(world: WorldHandle, call: OutgoingCall, answer: oneshot::Sender<SendOutcome>) {
     loop {
         let call = call.clone();
-        let carried_out = world.effect(EffectKind::Write, "the backend ends a call", move |world| {
-            let backend = &mut world.model.backend;
-            if let Some(Some(done)) = backend.recognised.get(&call.id) {
-                return done.clone();
-            }
-            let response = backend.run(&call);
-            backend.recognised.insert(call.id.clone(), Some(response.clone()));
-            response
-        });
-        if let Some(response) = carried_out.await {
+        let execute = move |world: &mut World| bank::execute_once(world, &call);
+        if let Some(response) = world.effect(EffectKind::Write, BANK_EFFECT, execute).await {
             return drop(answer.send(SendOutcome::Answered(response)));
         }
     }
 }
 
-/// Flag that is cleared when its owner is dropped.
-struct Life(Arc<AtomicBool>);
-
-impl Drop for Life {
-    fn drop(&mut self) {
-        self.0.store(false, Ordering::Relaxed);
-    }
-}
-
-/// Serves one copy of a call as a shim does. A response that gets lost here simulates the death of the shim at that
-/// point.
-pub(super) async fn serve(
+/// Serves one copy of a call, in the order of the shim's frontend.
+async fn serve(
     world: WorldHandle,
+    protocol: Arc<ShimProtocol>,
     replica: ActorId,
     call: OutgoingCall,
-    answer: oneshot::Sender<SendOutcome>,
-) {
-    let call = Arc::new(call);
-    loop {
-        let life = Life(Arc::new(AtomicBool::new(true)));
-        let (asked, me) = (call.clone(), life.0.clone());
-        let take = world
-            .effect(EffectKind::Write, "takes a call", move |world| take_call(world, replica, &asked, &me));
-        match take.await {
-            None => return,
-            Some(Next::Answer(sent)) => {
-                // The sender may be dead.
-                drop(answer.send(sent));
-                return;
-            }
-            Some(Next::Wait) => {
-                world.effect(EffectKind::Timer, "waits for another shim", |_| ()).await;
-            }
-            Some(Next::Forward) => {
-                let defects = world.lock().model.backend.defects;
-                let forward = || {
-                    let asked = call.clone();
-                    world.effect(EffectKind::Write, "forwards", move |world| world.model.backend.run(&asked))
-                };
-                let mut response = forward().await;
-                if response.is_none() && defects.client_repeats {
-                    response = forward().await;
-                }
-                let Some(response) = response else { continue };
-                if defects.answer_first {
-                    drop(answer.send(SendOutcome::Answered(response)));
-                    return;
-                }
-                let (asked, me) = (call.clone(), life.0.clone());
-                let keep = move |world: &mut World| keep_answer(world, &asked, &me, response);
-                world.effect(EffectKind::Write, "keeps an answer", keep).await;
+) -> SendOutcome {
+    let name = CallName::of_call(&call.id);
+    let digest = call.digest.as_deref().unwrap_or_default();
+    let content = CallContent::new("POST", &call.request.path, &call.request.body, digest);
+
+    // If there is a record, a quorum has agreed.
+    let mut poll = None;
+    if call.digest.is_some() {
+        let Ok(seen) = protocol.environment.read(vec![KeySpan::one(shim_keys().record(&name))]).await else {
+            return SendOutcome::Broken("Oarlock does not answer".to_owned());
+        };
+        if seen.records.is_empty() {
+            let ballots = poll.insert(join_poll(&world, &name));
+            if let Some(refusal) = wait_for_quorum(&world, ballots, replica, &content).await {
+                return refusal;
             }
         }
+    }
+
+    let is_repeated = world.lock().model.route == CallRoute::Repeat;
+    let shim_call = ShimCall {
+        name,
+        content,
+        origin: Some(CallOrigin { keys: keys(), call: call.id.clone(), epoch: call.epoch }),
+        repetition: if is_repeated { Repetition::Repeat } else { Repetition::Once },
+        until: protocol.environment.now() + SHIM_TIMEOUT,
+        ask_for: Duration::ZERO,
+    };
+    let answer = protocol.answer(&shim_call, &BankBehindShim { world, call }).await;
+    drop(poll);
+
+    let (mut head, body) = response::response(answer, false).into_parts();
+    head.headers.insert(SHIM_VERSION, HeaderValue::from_static("1"));
+    let body = axum::body::to_bytes(body, usize::MAX).await.expect("the body is in memory");
+    from_shim(http::Response::from_parts(head, body))
+}
+
+fn join_poll(world: &WorldHandle, name: &CallName) -> Arc<Mutex<ReplicaCalls>> {
+    let polls = &mut world.lock().model.shims.polls;
+    let poll = polls.get(name).and_then(Weak::upgrade).unwrap_or_default();
+    polls.insert(name.clone(), Arc::downgrade(&poll));
+    poll
+}
+
+/// Votes for a call. Returns a refusal unless two of three replicas make the same call in time.
+async fn wait_for_quorum(
+    world: &WorldHandle,
+    ballots: &Mutex<ReplicaCalls>,
+    replica: ActorId,
+    content: &CallContent,
+) -> Option<SendOutcome> {
+    ballots.lock().expect("one thread").insert(replica.to_string(), content.clone());
+    for _ in 0..QUORUM_PAUSES {
+        let verdict = count(&ballots.lock().expect("one thread"), Quorum { needed: 2, of: 3 }, content);
+        match verdict {
+            QuorumVerdict::Agreed => return None,
+            QuorumVerdict::Outvoted(_) => {
+                return Some(SendOutcome::Differs("the replicas differ".to_owned()));
+            }
+            QuorumVerdict::Open(_) => {
+                world.effect(EffectKind::Timer, "waits for votes", |_| ()).await;
+            }
+        }
+    }
+    Some(SendOutcome::Broken("no quorum in time".to_owned()))
+}
+
+/// Tells a shim that it may delete the responses for the request of a call.
+pub(super) fn acknowledge(world: &mut World, call: CallId) {
+    let protocol = world.model.shims.protocols[&SHIMS[1]].clone();
+    world.spawn(SHIMS[1], async move { drop(protocol.acknowledge_calls(&call, true).await) });
+}
+
+#[async_trait]
+impl BackendCall for BankBehindShim {
+    async fn forward(&self) -> Result<StoredReply, ForwardError> {
+        let call = self.call.clone();
+        let forward = move |world: &mut World| {
+            let is_repeatable = world.model.route == CallRoute::Repeat;
+            let execute = if is_repeatable { bank::execute_once } else { bank::execute_call };
+            let Some(error) = proxy_error(world, is_repeatable) else { return execute(world, &call) };
+            if error.is_passed_on {
+                execute(world, &call);
+            }
+            Response::new(error.status, [], "proxy".into())
+        };
+        let response = self.world.effect(EffectKind::Write, BANK_EFFECT, forward).await;
+        let Response { status, headers, body } =
+            response.ok_or_else(|| ForwardError::Cut("lost".to_owned()))?;
+        Ok(StoredReply { status, headers, body })
+    }
+
+    async fn ask(&self) -> Option<StoredReply> {
+        unreachable!("no route of this simulation asks")
     }
 }

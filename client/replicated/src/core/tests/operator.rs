@@ -1,47 +1,98 @@
-//! Simulated operator, who enters the outcomes of unknown calls, and ends requests with an error.
+//! Simulated operator, who enters the outcomes of unknown calls, and retries or ends requests.
 
+use super::bank::BANK_EFFECT;
+use super::called_service::{CallRoute, SHIMS, shim_keys};
 use super::run::{KEY, REQUESTS};
-use super::runtime::{CALLS, WorldHandle};
+use super::runtime::{World, WorldHandle, keys};
+use crate::call::CallId;
+use crate::core::job::call_id;
 use crate::core::operator::{self, CallSettlement};
-use crate::records::{HandlerReply, ServiceKeys, WaitRecord, read};
+use crate::records::{HandlerReply, WaitRecord, read};
+use crate::shim::core::CallFinding;
+use crate::shim::records::{CallName, OpenRecord, StoredReply};
 use oarlock_steps::testing::{EffectKind, SimulatedEnvironment};
 
 /// Status of requests that the operator has ended.
 pub(super) const ENDED: u16 = 599;
 
-/// Enters the true outcome of each call that a request waits for.
+/// Enters the true outcome of each unknown call, at the shim or in the journal.
 pub(super) async fn settle(world: WorldHandle) {
-    let (keys, environment) = (ServiceKeys::new("/s"), SimulatedEnvironment::new(&world));
     loop {
         world.effect(EffectKind::Timer, "an operator looks", |_| ()).await;
-        for id in REQUESTS {
-            let settlement = {
-                let world = world.lock();
-                let wait = world
-                    .oarlock
-                    .get(&keys.wait(KEY, id))
-                    .and_then(|record| read::<WaitRecord>(&record.value));
-                let Some(unknown) = wait.and_then(|wait| wait.unknown) else { continue };
-                // A call that is still on its way may yet be executed.
-                if world.is_pending(CALLS) {
-                    continue;
-                }
-                let is_it = |id_of: &crate::call::CallId| id_of.request == id && id_of.step == unknown.step;
-                match world.model.backend.executions.iter().find(|execution| is_it(&execution.id)) {
-                    Some(execution) => CallSettlement::answered(200, execution.answer.to_string()),
-                    None => CallSettlement::NotDone,
-                }
-            };
-            // If the response is lost, the operator tries again.
-            let _ = operator::settle(&environment, &keys, "shop", (KEY, id), &settlement).await;
+        if world.lock().model.route == CallRoute::Once {
+            settle_at_shim(&world).await;
+        } else {
+            for id in REQUESTS {
+                settle_in_journal(&world, id).await;
+            }
         }
     }
+}
+
+/// Returns the bank's answer to a call that it has executed.
+fn true_answer(world: &World, call: &CallId) -> Option<String> {
+    let execution = world.model.bank.executions.iter().find(|execution| execution.id == *call)?;
+    Some(execution.answer.to_string())
+}
+
+async fn settle_in_journal(handle: &WorldHandle, id: &str) {
+    let settlement = {
+        let world = handle.lock();
+        let wait =
+            world.oarlock.get(&keys().wait(KEY, id)).and_then(|found| read::<WaitRecord>(&found.value));
+        let Some(unknown) = wait.and_then(|wait| wait.unknown) else { return };
+        // A call that is still on its way may yet be executed, and so may the operator's own previous command.
+        if world.is_pending(BANK_EFFECT) || world.has_late_effects() {
+            return;
+        }
+        let answer = true_answer(&world, &call_id("shop", KEY, id, unknown.step));
+        answer.map_or(CallSettlement::NotDone, |answer| CallSettlement::answered(200, answer))
+    };
+
+    // If the response is lost, the operator tries again.
+    let _ =
+        operator::settle(&SimulatedEnvironment::new(handle), &keys(), "shop", (KEY, id), &settlement).await;
+}
+
+async fn settle_at_shim(handle: &WorldHandle) {
+    let (protocol, name, revision, finding) = {
+        let world = handle.lock();
+        let Some((name, revision)) = unknown_at_shim(&world).filter(|_| !world.is_pending(BANK_EFFECT))
+        else {
+            return;
+        };
+        let reply = |answer: String| StoredReply { status: 200, headers: Vec::new(), body: answer.into() };
+        let answer = true_answer(&world, &name.call().expect("only the shop calls"));
+        let finding = answer.map_or(CallFinding::NotExecuted, |answer| CallFinding::Executed(reply(answer)));
+        (world.model.shims.protocols[&SHIMS[0]].clone(), name, revision, finding)
+    };
+
+    // If the response is lost, the operator tries again.
+    let _ = protocol.decide(&name, Some(revision), &finding).await;
+}
+
+/// Returns a call that the shim lists as unknown and still has, with the revision of that entry.
+fn unknown_at_shim(world: &World) -> Option<(CallName, u64)> {
+    let shim = shim_keys();
+    let open = shim.all_open();
+    let entries = world.oarlock.records().iter().filter(|(key, _)| key.starts_with(&open));
+    entries
+        .filter(|(_, entry)| read::<OpenRecord>(&entry.value).is_some_and(|entry| !entry.why.is_empty()))
+        .filter_map(|(key, entry)| Some((shim.name_of(key)?, entry.mod_revision)))
+        .find(|(name, _)| world.oarlock.get(&shim.record(name)).is_some())
 }
 
 /// Ends a request with an error.
 pub(super) async fn end(world: WorldHandle, id: &'static str) {
     let reply = HandlerReply { status: ENDED, body: "\"ended\"".to_owned() };
     // If the request is not open, it has a reply already.
-    let _ =
-        operator::end(&SimulatedEnvironment::new(&world), &ServiceKeys::new("/s"), (KEY, id), &reply).await;
+    let _ = operator::end(&SimulatedEnvironment::new(&world), &keys(), (KEY, id), &reply).await;
+}
+
+/// Retries all requests that are set aside.
+pub(super) async fn retry(world: WorldHandle) {
+    for id in REQUESTS {
+        // If the response is lost, the next start of a replica retries the request.
+        let _ = operator::retry(&SimulatedEnvironment::new(&world), &keys(), (KEY, id)).await;
+    }
 }

@@ -1,42 +1,54 @@
-//! Simulated run: two replicas own a key alternately, and may learn that late. Clients send three requests for the key,
-//! each more than once.
+//! Simulated run: two replicas own a key alternately, and may learn that late; or three replicas vote. Clients send three
+//! requests for the key, each more than once.
 //!
-//! After the faults comes a phase without faults. A request that is still open after this phase would stay open for
-//! ever.
+//! After the faults comes a phase without faults, in which each plan is deployed in turn while a request is set aside. A
+//! request that is still open after this phase would stay open for ever.
 
-use super::called_service::{CallRoute, CalledServiceModel, SHIMS, ServiceDefects};
-use super::operator::{end, settle};
-use super::runtime::{ReplicasModel, SimulatedRuntime, World, WorldHandle};
-use super::shop::{self, Flaw};
+use super::called_service::{CallRoute, SHIMS, start_shim};
+use super::check::{CheckHistory, check, check_end};
+use super::deployment::{DeploymentHistory, DeploymentKind, has_request_aside};
+use super::operator;
+use super::program::{self, ProgramProtocol};
+use super::runtime::{Release, ReplicasModel, World, WorldHandle, keys, new_engine};
+use super::shop::{self, Flaw, Plan, PlanStyle};
 use crate::core::engine::ServiceRequest;
 use crate::core::{CalledService, CopyHandling, ReplicaEngine, Voter};
 use crate::no_reply::NoReply;
-use crate::records::{HandlerReply, SLOTS, ServiceKeys};
+use crate::records::{HandlerReply, SLOTS};
 use futures::channel::oneshot;
 use oarlock_client::pool::slot_of;
-use oarlock_steps::testing::{ActorId, EffectKind, RunStory, Scheduler, SimulatedEnvironment, Simulation};
+use oarlock_steps::testing::{ActorId, EffectKind, RunStory, Scheduler, Simulation};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use tokio::sync::watch;
 
 const CLIENT: ActorId = 0;
 /// The replicas. Either two own the key alternately, or all three vote.
 const REPLICAS: [ActorId; 3] = [1, 2, 5];
+/// The voter that may have a flaw.
+const FLAWED: ActorId = REPLICAS[2];
 const OPERATOR: ActorId = 6;
 const ACTORS: usize = 7;
 pub(super) const KEY: &str = "k";
 pub(super) const REQUESTS: [&str; 3] = ["a", "b", "c"];
 
-/// Number of steps with faults, and without faults after them.
-const STEPS: usize = 300;
-const STEPS_AFTER: usize = 4000;
+/// Number of steps with faults for owners. Voters get three times as many.
+const STEPS: usize = 500;
+/// Maximum number of steps without faults.
+const STEPS_AFTER: usize = 40_000;
+/// Number of steps between two rollbacks after the faults, in which a request can end.
+const STEPS_PER_ROLLBACK: usize = 1000;
+/// Largest error of a wall clock: 30 hours.
+pub(super) const CLOCK_ERROR_MICROS: i64 = 30 * 3600 * 1_000_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scenario {
     pub(super) route: CallRoute,
-    pub(super) defects: ServiceDefects,
+    pub(super) faults: Faults,
+    pub(super) deployments: DeploymentKind,
+    /// Set if the handlers are programs. Otherwise they are in Rust, and have transactions.
+    pub(super) programs: Option<ProgramProtocol>,
     pub(super) is_interleaved: bool,
     pub(super) is_speculative: bool,
     /// Set if all replicas run all requests and vote. The last replica has this flaw.
@@ -47,58 +59,102 @@ pub(super) struct Scenario {
     pub(super) ends: bool,
 }
 
+/// Faults of a run. Connections are refused in each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Faults {
+    /// Crashes, lost and late messages, errors of proxies, jumps of clocks, and moves of the key.
+    All,
+    /// The key moves in an orderly way, so no outcome may be unknown.
+    PlannedMoves,
+}
+
 impl Scenario {
-    fn replicas(&self) -> &'static [ActorId] {
+    pub(super) fn replicas(&self) -> &'static [ActorId] {
         if self.votes.is_some() { &REPLICAS } else { &REPLICAS[..2] }
     }
 }
 
+/// Replies that clients have got, by request.
+type ClientReplies = Arc<Mutex<Vec<(&'static str, HandlerReply)>>>;
+
 pub(super) struct ReplicasRun {
     pub(super) scheduler: Scheduler<ReplicasModel>,
     pub(super) scenario: Scenario,
-    /// Replies that clients have got, by request.
-    pub(super) replies: Arc<Mutex<Vec<(&'static str, HandlerReply)>>>,
-    /// Revision, number of executions and number of replies at the last check.
-    pub(super) checked: (u64, usize, usize),
+    pub(super) replies: ClientReplies,
+    pub(super) deployments: DeploymentHistory,
+    pub(super) history: CheckHistory,
+    /// True if the replica with a flaw has stopped.
+    pub(super) is_flaw_found: bool,
 }
 
 impl Simulation for ReplicasRun {
     type Scenario = Scenario;
 
     fn new(seed: u64, scenario: Scenario) -> Self {
-        let backend = CalledServiceModel::new(scenario.route, scenario.defects);
-        let world = WorldHandle::new(ReplicasModel::new(REPLICAS[0], backend));
-        let scheduler = Scheduler::new(seed, world.clone(), ACTORS, describe);
-        let mut run = Self { scheduler, scenario, replies: Arc::default(), checked: (0, 0, 0) };
-        for replica in scenario.replicas() {
-            run.start(*replica);
+        let mut model = ReplicasModel::new(seed, REPLICAS[0], scenario.route);
+        model.has_proxy_errors = scenario.faults == Faults::All && model.random.random();
+        model.refusals = *[0.0, 0.2, 0.6].choose(&mut model.random).expect("three");
+        let style = PlanStyle {
+            has_transactions: scenario.programs.is_none(),
+            names_earlier_steps: scenario.programs == Some(ProgramProtocol::First),
+        };
+        let plan = Plan::generate(&mut model.random, style);
+        model.deployed = REPLICAS.map(|replica| (replica, Release::from([(1, plan.clone())]))).into();
+
+        let world = WorldHandle::new(model);
+        let mut run = Self {
+            scheduler: Scheduler::new(seed, world.clone(), ACTORS, describe),
+            scenario,
+            replies: Arc::default(),
+            deployments: DeploymentHistory::new(plan),
+            history: CheckHistory::default(),
+            is_flaw_found: false,
+        };
+        if scenario.votes == Some(Flaw::Response) {
+            run.scheduler.favour(FLAWED);
         }
+
+        SHIMS.into_iter().for_each(|shim| start_shim(&world, shim));
+        scenario.replicas().iter().for_each(|replica| run.restart(*replica));
         for id in REQUESTS {
-            let client = client(world.clone(), run.replies.clone(), scenario.replicas(), id);
-            run.scheduler.begin(CLIENT, client);
+            run.scheduler.begin(CLIENT, client(world.clone(), run.replies.clone(), scenario.replicas(), id));
         }
-        if scenario.waits {
-            run.scheduler.begin(OPERATOR, settle(world));
+        // Voters must agree even if an operator enters an outcome that some of them have taken as unknown.
+        if scenario.waits || scenario.votes.is_some() {
+            run.scheduler.begin(OPERATOR, operator::settle(world));
         }
         run
     }
 
     fn run(&mut self) -> Result<(), String> {
-        for _ in 0..STEPS {
-            self.event();
-            self.scheduler.step(true);
-            super::check::check(self)?;
-        }
-        for _ in 0..STEPS_AFTER {
-            self.scheduler.step(false);
-            super::check::check(self)?;
-            if !self.scheduler.is_running(CLIENT) && !self.scheduler.world.lock().has_late_effects() {
-                // Only a replica with a flaw may stop.
-                let halted = REPLICAS[..2].iter().find_map(|replica| self.halted(*replica));
-                return halted.map_or(Ok(()), |why| Err(format!("a sound replica stops: {why}")));
+        let steps = if self.scenario.votes.is_some() { 3 * STEPS } else { STEPS };
+        for _ in 0..steps {
+            if self.is_over() {
+                return check_end(self);
             }
+            self.event();
+            self.step(self.scenario.faults == Faults::All)?;
         }
-        Err("P6: a client never gets a reply".to_owned())
+
+        {
+            let model = &mut self.scheduler.world.lock().model;
+            (model.has_proxy_errors, model.refusals) = (false, 0.0);
+        }
+        for step in 0..STEPS_AFTER {
+            if self.is_over() {
+                return check_end(self);
+            }
+            // Voters need a release that a majority has.
+            let is_split = step == 0 && self.scenario.votes.is_some();
+            if step % STEPS_PER_ROLLBACK == 0
+                && self.scenario.deployments != DeploymentKind::None
+                && (is_split || self.has_halted_voter() || has_request_aside(&self.scheduler.world.lock()))
+            {
+                self.roll_back();
+            }
+            self.step(false)?;
+        }
+        Err("stuck: a client never gets a reply".to_owned())
     }
 
     fn story(&mut self) -> &mut RunStory {
@@ -108,120 +164,189 @@ impl Simulation for ReplicasRun {
 
 impl Drop for ReplicasRun {
     fn drop(&mut self) {
-        // The engines and the simulation refer to each other.
-        let engines = std::mem::take(&mut self.scheduler.world.lock().model.engines);
-        drop(engines);
+        // The engines, the shims and pending effects refer to the world, which refers to them.
+        self.scheduler.clear();
+        let mut world = self.scheduler.world.lock();
+        let processes = (std::mem::take(&mut world.model.engines), std::mem::take(&mut world.model.shims));
+        drop(world);
+        drop(processes);
     }
 }
 
 fn describe(world: &World) -> String {
     let model = &world.model;
-    let reports = model.reports.last().map(String::as_str).unwrap_or_default();
-    format!("{} executions, last report: {reports:?}", model.backend.executions.len())
+    let report = model.reports.last().map(String::as_str).unwrap_or_default();
+    let revision = world.oarlock.revision();
+    format!("revision {revision}, {} executions, last report: {report:?}", model.bank.executions.len())
 }
 
 impl ReplicasRun {
+    fn step(&mut self, has_faults: bool) -> Result<(), String> {
+        self.scheduler.step(has_faults);
+        check(self)?;
+        if self.scenario.votes.is_none() {
+            return Ok(());
+        }
+
+        for replica in REPLICAS {
+            let Some(why) = self.halted(replica) else { continue };
+            if replica == FLAWED && self.scenario.votes != Some(Flaw::None) {
+                self.is_flaw_found = true;
+            } else if self.scenario.deployments != DeploymentKind::Careless {
+                // Other code under the same version cannot be told from a flaw.
+                return Err(format!("stops: {why}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn is_over(&self) -> bool {
+        !self.scheduler.is_running(CLIENT) && !self.scheduler.world.lock().has_late_effects()
+    }
+
     fn halted(&self, replica: ActorId) -> Option<String> {
         self.scheduler.world.lock().model.engines.get(&replica)?.halted.borrow().clone()
     }
 
-    /// Returns whether the replica with a flaw has stopped.
-    pub(super) fn is_flaw_found(&self) -> bool {
-        self.halted(REPLICAS[2]).is_some()
+    fn has_halted_voter(&self) -> bool {
+        REPLICAS[..2].iter().any(|replica| self.halted(*replica).is_some())
     }
 
-    /// Starts a replica, which checks from time to time whether it owns the key.
-    fn start(&mut self, replica: ActorId) {
-        let Scenario { route, is_interleaved, is_speculative, votes, waits, .. } = self.scenario;
-        let copies = match route {
-            CallRoute::Repeat | CallRoute::Once | CallRoute::ShimMissing => CopyHandling::Shim,
-            CallRoute::Plain => CopyHandling::Anew,
-            CallRoute::Recognised => CopyHandling::Recognised,
-        };
-        let flaw = votes.filter(|_| replica == REPLICAS[2]).unwrap_or_default();
-        let engine = Arc::new(ReplicaEngine {
-            environment: Arc::new(SimulatedEnvironment::new(&self.scheduler.world)),
-            runtime: Arc::new(SimulatedRuntime { world: self.scheduler.world.clone(), replica }),
-            keys: ServiceKeys::new("/s"),
-            name: "shop".to_owned(),
-            handlers: BTreeMap::from([("buy".to_owned(), BTreeMap::from([(1, shop::handler(flaw))]))]),
-            backends: BTreeMap::from([("bank".to_owned(), CalledService { copies, waits })]),
-            is_interleaved,
-            is_speculative,
-            voter: votes.map(|_| Voter { replica: replica.to_string(), of: REPLICAS.len() }),
-            active: Mutex::default(),
-            halted: watch::Sender::default(),
-        });
-        let before = self.scheduler.world.lock().model.engines.insert(replica, engine.clone());
-        drop(before);
+    /// Kills a replica if it runs, and starts it with the release that is deployed for it.
+    pub(super) fn restart(&mut self, replica: ActorId) {
+        self.scheduler.kill(replica);
+        self.deployments.replaced.remove(&replica);
         let world = self.scheduler.world.clone();
-        if votes.is_some() {
+        let engine = Arc::new(self.engine(replica));
+        let before = world.lock().model.engines.insert(replica, engine.clone());
+        drop(before);
+
+        if self.scenario.votes.is_some() {
             self.scheduler.begin(replica, run_all(world, engine));
         } else {
             self.scheduler.begin(replica, follow(world, engine, replica));
         }
     }
 
+    fn engine(&self, replica: ActorId) -> ReplicaEngine {
+        let Scenario { route, programs, is_interleaved, is_speculative, votes, waits, .. } = self.scenario;
+        let world = &self.scheduler.world;
+        let flaw = votes.filter(|_| replica == FLAWED).unwrap_or_default();
+        let release = world.lock().model.deployed[&replica].clone();
+        let versions = release.into_iter().map(|(version, plan)| match programs {
+            Some(protocol) => (version, program::handler(world, replica, version, protocol)),
+            None => (version, shop::handler(world, plan, flaw)),
+        });
+        let copies = match route {
+            CallRoute::Repeat | CallRoute::Once | CallRoute::ShimMissing => CopyHandling::Shim,
+            CallRoute::Plain => CopyHandling::Anew,
+            CallRoute::Recognised => CopyHandling::Recognised,
+        };
+        ReplicaEngine {
+            handlers: BTreeMap::from([("buy".to_owned(), versions.collect())]),
+            backends: BTreeMap::from([("bank".to_owned(), CalledService { copies, waits })]),
+            is_interleaved,
+            is_speculative,
+            voter: votes.map(|_| Voter { replica: replica.to_string(), of: REPLICAS.len() }),
+            ..new_engine(world, replica, flaw)
+        }
+    }
+
     fn event(&mut self) {
+        let handle = self.scheduler.world.clone();
         let random = &mut self.scheduler.random;
-        match random.random_range(0..1000) {
-            0..12 => {
-                let replica = *self.scenario.replicas().choose(random).expect("some");
+        let replica = *self.scenario.replicas().choose(random).expect("some");
+        // Voters need more steps for a request, so events are rarer.
+        let event = random.random_range(0..if self.scenario.votes.is_some() { 3000 } else { 1000 });
+        match event {
+            0..30 if self.scenario.faults == Faults::PlannedMoves => handle.lock().model.is_moving = true,
+            _ if self.scenario.faults == Faults::PlannedMoves => {}
+            0..10 => {
                 self.scheduler.tell(|| format!("replica {replica} crashes"));
-                self.scheduler.kill(replica);
-                self.start(replica);
+                self.restart(replica);
             }
-            12..24 => {
+            10..18 => {
                 let shim = *SHIMS.choose(random).expect("two");
                 self.scheduler.tell(|| format!("shim {shim} crashes"));
                 self.scheduler.kill(shim);
+                start_shim(&handle, shim);
             }
-            24..36 => {
-                let owner = *REPLICAS[..2].choose(random).expect("two");
-                let mut world = self.scheduler.world.lock();
-                world.oarlock.shard_epoch += 1;
-                world.model.owner = owner;
-                drop(world);
-                self.scheduler.tell(|| format!("replica {owner} owns the key"));
+            18..26 => {
+                move_key(&mut handle.lock(), replica);
+                self.scheduler.tell(|| format!("replica {replica} owns the key"));
             }
-            36..40 => {
+            26..30 => handle.lock().model.is_moving = true,
+            30..34 => {
                 // Another writer stores the same state again. Handlers that are running on the state must start again.
-                let mut world = self.scheduler.world.lock();
-                let key = ServiceKeys::new("/s").state(KEY);
-                if let Some(value) = world.oarlock.get(&key).map(|record| record.value.clone()) {
-                    world.oarlock.put(&key, value);
+                let mut world = handle.lock();
+                if let Some(value) = world.oarlock.get(&keys().state(KEY)).map(|record| record.value.clone())
+                {
+                    world.oarlock.put(&keys().state(KEY), value);
                 }
             }
-            40..46 if self.scenario.ends => {
+            34..50 => {
+                let error = random.random_range(-CLOCK_ERROR_MICROS..=CLOCK_ERROR_MICROS);
+                handle.lock().model.clock_errors.insert(replica, error);
+            }
+            50..56 if self.scenario.ends => {
                 let id = *REQUESTS.choose(random).expect("three");
                 self.scheduler.tell(|| format!("an operator ends {id}"));
-                self.scheduler.begin(OPERATOR, end(self.scheduler.world.clone(), id));
+                self.scheduler.begin(OPERATOR, operator::end(handle, id));
+            }
+            56..70 if self.scenario.deployments != DeploymentKind::None => self.deploy(),
+            // For a journal of release 0.5.0, a retry is the operator's promise that no step is missing.
+            70..76 if self.scenario.deployments != DeploymentKind::AfterUpgrade => {
+                self.scheduler.begin(OPERATOR, operator::retry(handle));
             }
             _ => {}
         }
     }
 }
 
-/// Runs the requests of a key while this replica owns it.
+fn move_key(world: &mut World, owner: ActorId) {
+    world.oarlock.shard_epoch += 1;
+    (world.model.owner, world.model.is_moving) = (owner, false);
+}
+
+/// Runs the requests of a key while this replica owns it, and hands the key over when that is planned.
 async fn follow(world: WorldHandle, engine: Arc<ReplicaEngine>, replica: ActorId) {
-    let (slot, mut known) = (slot_of(KEY, SLOTS), 0);
+    let slot = slot_of(KEY, SLOTS);
+    let mut known = 0;
     loop {
-        let look = |world: &mut World| (world.model.owner, world.oarlock.shard_epoch);
-        let looked = world.effect(EffectKind::Read, "looks whose turn it is", look).await;
-        if let Some((owner, epoch)) = looked.filter(|(_, epoch)| *epoch != known) {
+        world.effect(EffectKind::Timer, "waits for its turn", |_| ()).await;
+        let look = |world: &mut World| (world.model.owner, world.oarlock.shard_epoch, world.model.is_moving);
+        let Some((owner, epoch, is_moving)) = world.effect(EffectKind::Read, "looks at the pool", look).await
+        else {
+            continue;
+        };
+
+        if epoch != known {
             known = epoch;
             engine.lost(slot);
             if owner == replica {
                 engine.assigned(slot, epoch);
                 engine.adopt(&[slot]).await;
             }
+        } else if owner == replica && is_moving {
+            engine.close(slot);
+            engine.wait_for_calls(slot).await;
+            let is_released = engine.lost_if_closed(slot);
+
+            let mut world = world.lock();
+            if is_released && world.oarlock.shard_epoch == epoch {
+                move_key(&mut world, REPLICAS[0] + REPLICAS[1] - replica);
+            }
         }
-        world.effect(EffectKind::Timer, "waits for its turn", |_| ()).await;
     }
 }
 
-/// Looks for requests from time to time, and runs all of them.
+/// Announces the voter's versions, and then looks for requests from time to time, and runs all of them.
 async fn run_all(world: WorldHandle, engine: Arc<ReplicaEngine>) {
+    // Until then, the other voters see the announcement of this replica's previous start.
+    world.effect(EffectKind::Timer, "opens a session", |_| ()).await;
+    let (key, versions) = engine.announcement().expect("it votes");
+    world.lock().oarlock.put(&key, versions);
+
     let slot = slot_of(KEY, SLOTS);
     engine.assigned(slot, 0);
     while engine.halted.borrow().is_none() {
@@ -232,12 +357,7 @@ async fn run_all(world: WorldHandle, engine: Arc<ReplicaEngine>) {
 
 /// Simulates a client: sends a request until there is a reply, sends it again, and acknowledges the reply although late
 /// copies of the request are still on their way.
-async fn client(
-    world: WorldHandle,
-    replies: Arc<Mutex<Vec<(&'static str, HandlerReply)>>>,
-    replicas: &'static [ActorId],
-    id: &'static str,
-) {
+async fn client(world: WorldHandle, replies: ClientReplies, replicas: &'static [ActorId], id: &'static str) {
     let mut count = 0;
     for attempt in 0.. {
         let asked =
@@ -253,7 +373,7 @@ async fn client(
             world.spawn(replica, ask);
         });
         sent.await;
-        for _ in 0..10 {
+        for _ in 0..30 {
             world.effect(EffectKind::Timer, "waits for a reply", |_| ()).await;
             match answered.try_recv() {
                 Ok(None) => {}

@@ -1,51 +1,134 @@
 //! Runtime of a simulated replica. Calls of other services are effects that the scheduler executes.
 
-use super::called_service::{self, CallRoute, CalledServiceModel};
+use super::bank::BankModel;
+use super::called_service::{self, CallRoute, ShimsModel};
+use super::shop::{Flaw, Plan};
 use crate::call::CallId;
 use crate::core::ReplicaEngine;
+use crate::core::age::AgeClock;
 use crate::core::runtime::{OutgoingCall, ReplicaRuntime, SendOutcome};
+use crate::records::ServiceKeys;
 use async_trait::async_trait;
-use futures::channel::oneshot;
 use futures::future::BoxFuture;
-use oarlock_steps::testing::{self, ActorId, EffectKind, SimulatedWorld};
+use oarlock_client::Error;
+use oarlock_steps::testing::{self, ActorId, EffectKind, SimulatedEnvironment, SimulatedWorld};
+use oarlock_steps::{Environment, KeySnapshot, KeySpan, KeyWrite, KeyWriteReply, micros, time_of_micros};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use std::collections::BTreeMap;
-use std::sync::Arc;
-
-/// Name of the effect that calls the backend itself.
-pub(super) const CALLS: &str = "calls the backend";
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+use tokio::sync::watch;
 
 pub(super) type World = SimulatedWorld<ReplicasModel>;
 pub(super) type WorldHandle = testing::WorldHandle<ReplicasModel>;
+
+/// Plans that a replica has, by version.
+pub(super) type Release = BTreeMap<u32, Plan>;
 
 /// State of the simulation: the replicas of a service, and the service that they call.
 pub(super) struct ReplicasModel {
     /// Replica that owns the key.
     pub(super) owner: ActorId,
+    /// True if the owner is to hand the key over to the other replica.
+    pub(super) is_moving: bool,
     pub(super) engines: BTreeMap<ActorId, Arc<ReplicaEngine>>,
-    pub(super) backend: CalledServiceModel,
+    pub(super) deployed: BTreeMap<ActorId, Release>,
+    /// Errors of the replicas' wall clocks, in microseconds.
+    pub(super) clock_errors: BTreeMap<ActorId, i64>,
+    pub(super) route: CallRoute,
+    pub(super) bank: BankModel,
+    pub(super) shims: ShimsModel,
+    pub(super) has_proxy_errors: bool,
+    /// Probability that a connection is refused.
+    pub(super) refusals: f64,
     pub(super) reports: Vec<String>,
-    /// Number of random numbers that were drawn.
-    drawn: u64,
+    pub(super) random: StdRng,
 }
 
 impl ReplicasModel {
-    pub(super) fn new(owner: ActorId, backend: CalledServiceModel) -> Self {
-        Self { owner, engines: BTreeMap::new(), backend, reports: Vec::new(), drawn: 0 }
+    pub(super) fn new(seed: u64, owner: ActorId, route: CallRoute) -> Self {
+        Self {
+            owner,
+            is_moving: false,
+            engines: BTreeMap::new(),
+            deployed: BTreeMap::new(),
+            clock_errors: BTreeMap::new(),
+            route,
+            bank: BankModel::default(),
+            shims: ShimsModel::default(),
+            has_proxy_errors: false,
+            refusals: 0.0,
+            reports: Vec::new(),
+            // The scheduler's numbers follow from the seed itself.
+            random: StdRng::seed_from_u64(!seed),
+        }
     }
 }
 
-/// Runtime of one replica.
-pub(super) struct SimulatedRuntime {
-    pub(super) world: WorldHandle,
-    pub(super) replica: ActorId,
+pub(super) fn keys() -> ServiceKeys {
+    ServiceKeys::new("/s")
+}
+
+/// Runtime and environment of one replica.
+struct SimulatedRuntime {
+    world: WorldHandle,
+    oarlock: SimulatedEnvironment<ReplicasModel>,
+    replica: ActorId,
+    flaw: Flaw,
+    started: SystemTime,
+}
+
+/// Returns a replica that has just started, without handlers and backends.
+pub(super) fn new_engine(world: &WorldHandle, replica: ActorId, flaw: Flaw) -> ReplicaEngine {
+    let oarlock = SimulatedEnvironment::new(world);
+    let started = oarlock.now();
+    let runtime = Arc::new(SimulatedRuntime { world: world.clone(), oarlock, replica, flaw, started });
+    ReplicaEngine {
+        environment: runtime.clone(),
+        runtime,
+        keys: keys(),
+        name: "shop".to_owned(),
+        handlers: BTreeMap::new(),
+        backends: BTreeMap::new(),
+        is_interleaved: false,
+        is_speculative: true,
+        voter: None,
+        active: Mutex::default(),
+        reply_age: AgeClock::default(),
+        halted: watch::Sender::default(),
+    }
+}
+
+#[async_trait]
+impl Environment for SimulatedRuntime {
+    fn now(&self) -> SystemTime {
+        let now = micros(self.oarlock.now());
+        let error = self.world.lock().model.clock_errors.get(&self.replica).copied();
+        time_of_micros(now.saturating_add_signed(error.unwrap_or(0)))
+    }
+
+    async fn sleep_until(&self, _: SystemTime) {
+        unreachable!("a replica only pauses, because its wall clock may jump")
+    }
+
+    async fn read(&self, spans: Vec<KeySpan>) -> Result<KeySnapshot, Error> {
+        self.oarlock.read(spans).await
+    }
+
+    async fn write(&self, write: KeyWrite) -> Result<KeyWriteReply, Error> {
+        self.oarlock.write(write).await
+    }
 }
 
 #[async_trait]
 impl ReplicaRuntime for SimulatedRuntime {
     fn random(&self) -> u64 {
-        let model = &mut self.world.lock().model;
-        model.drawn += 1;
-        model.drawn
+        self.world.lock().model.random.random()
+    }
+
+    fn uptime(&self) -> Duration {
+        self.oarlock.now().duration_since(self.started).expect("the world's time never goes back")
     }
 
     async fn pause(&self, _: u32) {
@@ -53,38 +136,23 @@ impl ReplicaRuntime for SimulatedRuntime {
     }
 
     async fn has_shim(&self, _: &str) -> Result<bool, String> {
-        let look = |world: &mut World| world.model.backend.route != CallRoute::ShimMissing;
+        let look = |world: &mut World| world.model.route != CallRoute::ShimMissing;
         let found = self.world.effect(EffectKind::Read, "looks for a shim", look).await;
         found.ok_or_else(|| "lost".to_owned())
     }
 
     async fn call(&self, call: OutgoingCall) -> SendOutcome {
-        let broken = || SendOutcome::Broken("lost".to_owned());
-        let route = self.world.lock().model.backend.route;
-        if matches!(route, CallRoute::Plain | CallRoute::ShimMissing) {
-            let run = move |world: &mut World| world.model.backend.run(&call);
-            let ran = self.world.effect(EffectKind::Write, CALLS, run).await;
-            return ran.map_or_else(broken, SendOutcome::Answered);
-        }
-        let (answer, answered) = oneshot::channel();
-        let (world, replica) = (self.world.clone(), self.replica);
-        let arrives = self.world.effect(EffectKind::Write, "calls", move |known| {
-            if route == CallRoute::Recognised {
-                called_service::recognise(&world, known, call, answer);
-            } else {
-                let shim = known.model.backend.shim();
-                known.spawn(shim, called_service::serve(world, replica, call, answer));
+        match called_service::send(&self.world, self.replica, call).await {
+            SendOutcome::Answered(mut response) if self.flaw == Flaw::Response => {
+                response.body = "999".into();
+                SendOutcome::Answered(response)
             }
-        });
-        if arrives.await.is_none() {
-            return broken();
+            sent => sent,
         }
-        let Ok(sent) = answered.await else { return broken() };
-        self.world.effect(EffectKind::Read, "hears", move |_| sent).await.unwrap_or_else(broken)
     }
 
     fn acknowledge(&self, _: &str, call: CallId) {
-        self.world.send("acknowledges a call", move |world| world.model.backend.acknowledge(&call));
+        self.world.send("acknowledges a call", move |world| called_service::acknowledge(world, call));
     }
 
     fn spawn(&self, work: BoxFuture<'static, ()>) {

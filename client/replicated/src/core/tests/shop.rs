@@ -1,22 +1,99 @@
-//! Replicated service under test. Each order takes a number from the state, makes a payment, and is then shipped under
-//! the payment's number. So the calls show what they depend on.
+//! Generated handlers of the service under test, and the changes that deployments make to them.
+//!
+//! An order takes a number from the state, and then follows a *plan* with calls, transactions, branches and early
+//! errors. Each step has a name, such as "pay", that occurs at most once in a plan. So each name is a business effect,
+//! whatever its step's number is. The body of a step shows what it depends on.
 
+use super::bank;
+use super::runtime::WorldHandle;
 use crate::context::Ctx;
 use crate::core::run::HandlerFunction;
+use crate::failed::Failed;
 use crate::message::Request;
+use rand::Rng;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::sync::Arc;
 
-/// Reply to an order.
+const EFFECTS: [&str; 5] = ["pay", "ship", "check", "mail", "book"];
+/// Status of an order that ends with an early error.
+pub(super) const SOLD_OUT: u16 = 404;
+
+/// Code of one version of the handler.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Plan {
+    instructions: Vec<Instruction>,
+    pub(super) style: PlanStyle,
+}
+
+/// Kind of the plans of a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct PlanStyle {
+    pub(super) has_transactions: bool,
+    /// True if each step names the earlier ones, so that a change of any of them shows in the last one.
+    pub(super) names_earlier_steps: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Instruction {
+    /// Makes a step. Another `variant` has another body, and is the same business effect.
+    Step { effect: &'static str, kind: StepKind, variant: u8 },
+    /// Skips the next instruction for every other order, depending on the last answer.
+    Branch,
+    /// Ends every other order with an error, depending on the last answer.
+    Fail,
+    /// Changes the state.
+    Note,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StepKind {
+    Call,
+    Transaction,
+}
+
+/// Step that a plan wants to make.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct PlannedStep {
+    pub(super) effect: &'static str,
+    pub(super) kind: StepKind,
+    pub(super) body: String,
+}
+
+/// Inputs of an order's run. They are also its reply, or the message of its error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Order {
     /// Number of earlier orders.
     pub(super) number: u64,
-    /// Response of the bank; `None` if it is unknown.
-    pub(super) paid: Option<u64>,
-    pub(super) shipped: Option<u64>,
     pub(super) luck: u64,
+    pub(super) answers: Vec<BankAnswer>,
+}
+
+/// Outcome of a step, as the handler understands it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum BankAnswer {
+    /// The step has taken effect, and this is the number of its execution.
+    Done(u64),
+    /// The step has not taken effect, according to this status.
+    Declined(u16),
+    Unknown,
+}
+
+/// Course of a plan with the answers so far.
+pub(super) struct PlanCourse {
+    /// Steps for which an answer was used.
+    pub(super) made: Vec<PlannedStep>,
+    /// Number of changes of the state.
+    notes: u32,
+    pub(super) next: NextAction,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum NextAction {
+    Step(PlannedStep),
+    Reply,
+    Fail,
 }
 
 /// Point at which a faulty replica differs from the others.
@@ -26,25 +103,146 @@ pub(super) enum Flaw {
     None,
     Call,
     Reply,
+    /// The replica corrupts the responses that it receives, and is the fastest.
+    Response,
 }
 
-pub(super) fn handler(flaw: Flaw) -> HandlerFunction {
+impl Plan {
+    /// Returns a random plan with one to three steps.
+    pub(super) fn generate(random: &mut StdRng, style: PlanStyle) -> Self {
+        let mut plan = Self { instructions: Vec::new(), style };
+        for _ in 0..random.random_range(1..=3) {
+            plan.insert_step(random);
+        }
+        for _ in 0..random.random_range(0..=2) {
+            plan.insert_logic(random);
+        }
+        plan
+    }
+
+    /// Returns this plan with one change: an instruction is inserted, removed, swapped or changed.
+    pub(super) fn changed(&self, random: &mut StdRng) -> Self {
+        let mut plan = self.clone();
+        let length = plan.instructions.len();
+        let at = random.random_range(0..length);
+        match (random.random_range(0..6), &mut plan.instructions[at]) {
+            (0, _) if length > 1 => drop(plan.instructions.remove(at)),
+            (1, _) => plan.instructions.swap(at, random.random_range(0..length)),
+            (2, Instruction::Step { variant, .. }) => *variant += 1,
+            (3, _) => plan.insert_logic(random),
+            _ => plan.insert_step(random),
+        }
+        plan
+    }
+
+    fn insert_step(&mut self, random: &mut StdRng) {
+        let is_used = |name: &str| {
+            self.instructions
+                .iter()
+                .any(|used| matches!(used, Instruction::Step { effect, .. } if *effect == name))
+        };
+        let unused: Vec<&'static str> = EFFECTS.into_iter().filter(|name| !is_used(name)).collect();
+        let Some(&effect) = unused.choose(random) else { return };
+
+        let is_transaction = self.style.has_transactions && random.random_bool(0.25);
+        let kind = if is_transaction { StepKind::Transaction } else { StepKind::Call };
+        let at = random.random_range(0..=self.instructions.len());
+        self.instructions.insert(at, Instruction::Step { effect, kind, variant: 0 });
+    }
+
+    fn insert_logic(&mut self, random: &mut StdRng) {
+        let logic =
+            *[Instruction::Branch, Instruction::Fail, Instruction::Note].choose(random).expect("three");
+        let at = random.random_range(0..=self.instructions.len());
+        self.instructions.insert(at, logic);
+    }
+
+    /// Follows the plan as far as the order's answers lead.
+    pub(super) fn follow(&self, order: &Order) -> PlanCourse {
+        let mut course = PlanCourse { made: Vec::new(), notes: 0, next: NextAction::Reply };
+        let mut last = None;
+        let mut instructions = self.instructions.iter();
+        while let Some(instruction) = instructions.next() {
+            let execution = if let Some(BankAnswer::Done(execution)) = last { execution } else { 0 };
+            let is_odd = (order.luck + execution) % 2 == 1;
+            match *instruction {
+                Instruction::Branch if is_odd => drop(instructions.next()),
+                Instruction::Fail if is_odd => return PlanCourse { next: NextAction::Fail, ..course },
+                Instruction::Branch | Instruction::Fail => {}
+                Instruction::Note => course.notes += 1,
+                Instruction::Step { effect, kind, variant } => {
+                    let named = course.made.iter().filter(|_| self.style.names_earlier_steps);
+                    let earlier: Vec<&str> = named.flat_map(|step| [step.effect, &step.body]).collect();
+                    let body = match kind {
+                        StepKind::Call => {
+                            let earlier = crate::records::asked("", &earlier.join(" "));
+                            format!("{} {} {variant} {last:?} {}", order.number, order.luck, &earlier[..8])
+                        }
+                        // The journal knows only the name of a transaction.
+                        StepKind::Transaction => String::new(),
+                    };
+                    let step = PlannedStep { effect, kind, body };
+                    let Some(answer) = order.answers.get(course.made.len()) else {
+                        return PlanCourse { next: NextAction::Step(step), ..course };
+                    };
+                    course.made.push(step);
+                    last = Some(*answer);
+                }
+            }
+        }
+        course
+    }
+}
+
+impl BankAnswer {
+    pub(super) fn of_response(status: u16, body: &str) -> Self {
+        match status {
+            200 => Self::Done(body.parse().expect("the bank answers with a number")),
+            status => Self::Declined(status),
+        }
+    }
+}
+
+/// Returns a handler in Rust that follows a plan.
+pub(super) fn handler(world: &WorldHandle, plan: Plan, flaw: Flaw) -> HandlerFunction {
+    let (world, plan) = (world.clone(), Arc::new(plan));
     Arc::new(move |ctx: Ctx, _| {
-        Box::pin(async move {
-            let number = ctx.state().get("count")?.unwrap_or(0);
-            let paid = call(&ctx, "/pay", json!({ "number": number })).await;
-            let luck = ctx.random() / if flaw == Flaw::Call { 2 } else { 1 };
-            let shipped = call(&ctx, "/ship", json!({ "number": number, "paid": paid, "luck": luck })).await;
-            // Other orders may have been counted since.
-            let count: u64 = ctx.state().get("count")?.unwrap_or(0);
-            ctx.state().set("count", &(count + 1));
-            let luck = if flaw == Flaw::Reply { 7 } else { luck };
-            Ok(serde_json::to_string(&Order { number, paid, shipped, luck })?)
-        })
+        let (world, plan) = (world.clone(), plan.clone());
+        Box::pin(async move { run_order(&world, &plan, flaw, &ctx).await })
     })
 }
 
-async fn call(ctx: &Ctx, path: &str, body: serde_json::Value) -> Option<u64> {
-    let answer = ctx.call("bank", Request::post(path, &body)).await.ok()?;
-    answer.is_success().then(|| answer.json().expect("the backend answers with a number"))
+async fn run_order(world: &WorldHandle, plan: &Plan, flaw: Flaw, ctx: &Ctx) -> Result<String, Failed> {
+    let number = ctx.state().get("count")?.unwrap_or(0);
+    let luck = ctx.random() % 1000 + if flaw == Flaw::Call { 1000 } else { 0 };
+    let mut order = Order { number, luck, answers: Vec::new() };
+
+    loop {
+        let PlanCourse { notes, next, .. } = plan.follow(&order);
+        if notes > 0 {
+            ctx.state().set("notes", &notes);
+        }
+        let answer = match next {
+            NextAction::Reply => break,
+            NextAction::Fail => return Err(Failed::new(SOLD_OUT, serde_json::to_string(&order)?)),
+            NextAction::Step(PlannedStep { effect, kind: StepKind::Transaction, .. }) => {
+                BankAnswer::Done(bank::transact(world, ctx, effect).await?)
+            }
+            NextAction::Step(PlannedStep { effect, kind: StepKind::Call, body }) => {
+                let request = Request::new(http::Method::POST, format!("/{effect}")).body(body);
+                let response = ctx.call("bank", request).await;
+                response
+                    .map_or(BankAnswer::Unknown, |said| BankAnswer::of_response(said.status, &said.text()))
+            }
+        };
+        order.answers.push(answer);
+    }
+
+    // Interleaved orders may have been counted since.
+    let count: u64 = ctx.state().get("count")?.unwrap_or(0);
+    ctx.state().set("count", &(count + 1));
+    if flaw == Flaw::Reply {
+        order.luck += 1000;
+    }
+    Ok(serde_json::to_string(&order)?)
 }

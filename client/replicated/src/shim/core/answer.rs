@@ -269,6 +269,10 @@ impl ShimProtocol {
                     pause = (pause * 2).min(BUSY_PAUSE_MAX);
                     continue;
                 }
+                // On a route that repeats, `handle_reply` passes such a response on, and the caller tries again.
+                Ok(reply) if call.repetition != Repetition::Repeat && is_from_proxy(&reply) => {
+                    format!("the backend, or a proxy before it, answers with status {}", reply.status)
+                }
                 Ok(reply) => return self.handle_reply(call, revision, progress, reply).await,
                 Err(ForwardError::Lost(why)) => {
                     return self.settle(call, revision, progress.since, CallState::Unknown(why)).await;
@@ -360,6 +364,11 @@ impl ShimProtocol {
 /// Returns whether the response to a copy that was sent after an interruption leaves the outcome open.
 fn is_no_answer(reply: &StoredReply) -> bool {
     ShimRule::LaterIsNoAnswer.holds() && reply.try_later().is_some()
+}
+
+/// Returns whether a response only says that a proxy has none from the backend.
+fn is_from_proxy(reply: &StoredReply) -> bool {
+    ShimRule::ProxyIsNoAnswer.holds() && reply.is_interruption()
 }
 
 fn busy(reply: &StoredReply) -> String {

@@ -25,6 +25,7 @@ pub(crate) use sweep::SweepSettings;
 use super::records::{CallAttempt, CallContent, CallName, ShimKeys, StoredReply};
 use super::route::Repetition;
 use crate::call::CallId;
+use crate::core::age::AgeClock;
 use crate::records::ServiceKeys;
 use oarlock_steps::{Environment, KeyCondition};
 use rules::ShimRule;
@@ -46,6 +47,7 @@ pub(crate) struct ShimProtocol {
     attempts: Mutex<OwnAttempts>,
     /// Time at which the last sweep began.
     swept: Mutex<Option<SystemTime>>,
+    age_clock: AgeClock,
 }
 
 /// Attempts of this process.
@@ -116,7 +118,14 @@ pub(crate) enum CallRefusal {
 
 impl ShimProtocol {
     pub(crate) fn new(environment: Arc<dyn Environment>, shim_key: ShimKey, place: ShimKeys) -> Self {
-        Self { environment, shim_key, place, attempts: Mutex::default(), swept: Mutex::default() }
+        Self {
+            environment,
+            shim_key,
+            place,
+            attempts: Mutex::default(),
+            swept: Mutex::default(),
+            age_clock: AgeClock::default(),
+        }
     }
 
     fn begin_attempt(&self) -> RunningAttempt<'_> {

@@ -24,6 +24,9 @@ pub(crate) enum ShimRule {
     /// A temporary refusal of a copy that was sent after an interruption is not the response to the call. Otherwise the
     /// response to the first copy would be lost.
     LaterIsNoAnswer,
+    /// Status 502 or 504 is an interruption, because it comes from a proxy before the backend. Otherwise a caller would
+    /// be told for good that a call has failed which the backend has executed.
+    ProxyIsNoAnswer,
     /// A backend that can return the outcome is queried again even after the outcome was unknown. Otherwise callers
     /// would never get the response.
     AskAgain,
@@ -34,6 +37,9 @@ pub(crate) enum ShimRule {
     OneSpelling,
     /// The record of a call without a response is kept as long as its request is open, however old the record is.
     KeepOpen,
+    /// The age of a record is measured without the time of day. Otherwise a clock that jumps would delete the records of
+    /// calls that may still be repeated.
+    RunningTime,
 }
 
 oarlock_steps::switchable!(ShimRule);

@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 
 /// Maximum number of records that are deleted in one transaction.
 const BATCH: usize = 100;
-/// Number of marks during the time for which records are kept.
+/// Number of searches for old records during the time for which records are kept.
 const MARKS: u32 = 24;
 
 /// Settings of a shim that a sweep needs.
@@ -25,6 +25,9 @@ pub(crate) trait SweepSettings: Send + Sync {
 
     /// Returns the keys of a calling service; `None` if this shim does not know the service.
     fn keys(&self, service: &str) -> Option<ServiceKeys>;
+
+    /// Reads a monotonic clock.
+    fn uptime(&self) -> Duration;
 }
 
 /// Record that is old enough to be deleted.
@@ -119,20 +122,18 @@ impl ShimProtocol {
     }
 
     /// Deletes records that have not changed for `keep`. Only one shim at a time does this. Returns the number of
-    /// deleted records.
-    ///
-    /// The age of a record is not stored where it could be read without the complete response. So a mark is written at
-    /// regular intervals: records that were last changed before an old mark are older than the mark.
+    /// deleted records. Call this function at regular intervals, because it also counts the running time.
     pub(crate) async fn remove_old(&self, due: &dyn SweepSettings, keep: Duration) -> Result<usize, Error> {
-        let now = self.environment.now();
-        let step = u64::try_from((keep / MARKS).as_micros()).unwrap_or(u64::MAX).max(1);
-        let mark = self.place.mark(time_of_micros(micros(now) / step * step));
-        let then = vec![KeyChange::Put(mark.clone(), micros(now).to_string().into())];
-        let write = KeyWrite { when: vec![KeyCondition::Absent(mark)], then, ..KeyWrite::default() };
-        if !self.environment.write(write).await?.is_done() {
+        let uptime = || match ShimRule::RunningTime.holds() {
+            true => due.uptime(),
+            false => Duration::from_micros(micros(self.environment.now())),
+        };
+        let expired =
+            self.age_clock.expired_revision(&*self.environment, &self.place.clock(), uptime, keep).await?;
+        if !self.claim_period(keep).await? || expired == 0 {
             return Ok(0);
         }
-        let Some(revision) = self.old_revision(now, keep).await? else { return Ok(0) };
+
         let mut removed = 0;
         for kind in ["calls", "keys"] {
             let mut span = KeySpan::below(&self.place.records(kind)).keys_only().limit(PAGE);
@@ -140,7 +141,7 @@ impl ShimProtocol {
                 let page = self.environment.read(vec![span.clone()]).await?.records;
                 let Some((last, _)) = page.last_key_value() else { break };
                 span = span.after(last);
-                let old = page.iter().filter(|(_, record)| record.mod_revision < revision);
+                let old = page.iter().filter(|(_, record)| record.mod_revision <= expired);
                 let old: Vec<ExpiredRecord> =
                     old.filter_map(|(key, record)| self.old(due, key, record.mod_revision)).collect();
                 for batch in old.chunks(BATCH) {
@@ -151,19 +152,29 @@ impl ShimProtocol {
         Ok(removed)
     }
 
-    /// Returns the revision before which all records are old enough, according to the marks. Deletes older marks.
-    async fn old_revision(&self, now: SystemTime, keep: Duration) -> Result<Option<u64>, Error> {
+    /// Writes the mark of the current period, and deletes old marks. Returns `false` if a shim has done that already.
+    ///
+    /// The time of day only decides when a shim searches, not what it deletes. Shims before release 0.6 take the age of
+    /// records from these marks, so the newest of the old marks stays.
+    async fn claim_period(&self, keep: Duration) -> Result<bool, Error> {
+        let now = self.environment.now();
+        let period = u64::try_from((keep / MARKS).as_micros()).unwrap_or(u64::MAX).max(1);
+        let mark = self.place.mark(time_of_micros(micros(now) / period * period));
+        let then = vec![KeyChange::Put(mark.clone(), micros(now).to_string().into())];
+        let write = KeyWrite { when: vec![KeyCondition::Absent(mark)], then, ..KeyWrite::default() };
+        if !self.environment.write(write).await?.is_done() {
+            return Ok(false);
+        }
+
         let marks = KeySpan::below(&self.place.marks()).limit(PAGE);
         let marks = self.environment.read(vec![marks]).await?.records;
-        let at = |mark: &KeyValue| mark.text().parse().map_or(now, time_of_micros);
-        let old: Vec<(&String, &KeyValue)> =
-            marks.iter().filter(|(_, mark)| at(mark) + keep <= now).collect();
-        let Some(((_, newest), older)) = old.split_last() else { return Ok(None) };
-        for (key, _) in older {
-            let then = vec![KeyChange::Delete((*key).clone())];
+        let is_old = |mark: &KeyValue| mark.text().parse().map_or(now, time_of_micros) + keep <= now;
+        let old_marks = marks.into_iter().filter(|(_, mark)| is_old(mark));
+        for (key, _) in old_marks.rev().skip(1) {
+            let then = vec![KeyChange::Delete(key)];
             self.environment.write(KeyWrite { then, ..KeyWrite::default() }).await?;
         }
-        Ok(Some(newest.mod_revision))
+        Ok(true)
     }
 
     /// Describes an old record. Returns `None` if this shim does not know the calling service, because it is then

@@ -279,11 +279,11 @@ async fn new_requests_that_arrive_together_are_not_taken_for_interrupted_ones() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_next_replica_of_a_failing_request_repeats_only_a_call_that_has_failed() {
+async fn the_next_replica_of_a_failing_request_repeats_no_call_that_has_a_response() {
     let cluster = ServerCluster::start().await;
     let client = HttpClient::new();
     let text = |status| format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
-    for (id, first, expected) in [("1", 200, 200), ("2", 502, 201)] {
+    for (id, first) in [("1", 200), ("2", 402), ("3", 500)] {
         // The bank has forgotten the key when it is called again.
         let server = CannedServer::serve([first, 201].map(text).into()).await;
         let bank = || Backend::idempotent(format!("http://{}", server.address));
@@ -304,7 +304,7 @@ async fn the_next_replica_of_a_failing_request_repeats_only_a_call_that_has_fail
 
         let next = shop(&cluster, bank()).await;
         let reply = client.reply(&[next.address()], "/buy/anna", id, "").await;
-        assert_eq!(reply, (200, format!(r#"[{expected},""]"#)));
+        assert_eq!(reply, (200, format!(r#"[{first},""]"#)));
         next.stop().await.expect("the cluster serves");
     }
 }

@@ -230,12 +230,20 @@ async fn a_former_owner_commits_nothing_that_its_successor_has_refused() {
     let notify = reached.clone();
     let end_of_test = watch::Sender::new(());
     let end = end_of_test.subscribe();
-    // Blocks its task, so that the run does not notice the loss of the key, as in a paused process.
-    let pauses = move |_, ctx: Ctx, _| {
-        contexts.try_send(ctx).expect("it runs once");
-        notify.notify_one();
-        block_in_place(|| Handle::current().block_on(end.clone().changed())).expect_err("nothing is sent");
-        pending()
+    let is_first = AtomicBool::new(true);
+    // The first run gets the step's attempt into the journal. The second blocks its task, so that it does not notice the
+    // loss of the key, as in a paused process.
+    let pauses = move |stock: Arc<Stock>, ctx: Ctx, _| {
+        if !is_first.swap(false, Relaxed) {
+            contexts.try_send(ctx.clone()).expect("it gets here once");
+            notify.notify_one();
+            block_in_place(|| Handle::current().block_on(end.clone().changed()))
+                .expect_err("nothing is sent");
+        }
+        async move {
+            stock.increment(&ctx, "SELECT 1 / 0").await.expect_err("it divides by zero");
+            Err(Failed::again("not yet"))
+        }
     };
     interrupt(stock.replica(|shop| shop, pauses).await, 1, &reached).await;
     let former = paused.recv().await.expect("it has run");
@@ -409,25 +417,26 @@ async fn a_late_voter_does_not_repeat_a_step_whose_receipt_is_gone() {
     let (purge, is_purged) = watch::channel(false);
     let (count, mut runs) = watch::channel(0);
     let mut replicas = Vec::new();
-    for is_late in [false, true, true] {
+    for number in 0..3 {
         let is_purged = is_purged.clone();
         let count = count.clone();
         let handler = move |stock: Arc<Stock>, ctx: Ctx, _| {
             let mut is_purged = is_purged.clone();
             let count = count.clone();
             async move {
-                if is_late {
+                if number == 2 {
                     is_purged.wait_for(|is_purged| *is_purged).await?;
                 }
                 stock.increment(&ctx, "").await?;
                 count.send_modify(|count| *count += 1);
-                if *is_purged.borrow() { Ok(()) } else { Err(Failed::again("not yet")) }
+                // The request can end only with the late voter.
+                if *is_purged.borrow() && number > 0 { Ok(()) } else { Err(Failed::again("not yet")) }
             }
         };
         replicas.push(stock.replica(|shop| shop.vote(3), handler).await);
     }
 
-    // The first voter has stored its result before it runs again.
+    // A voter gets its result only from the journal.
     let purged = async {
         runs.wait_for(|runs| *runs > 1).await.expect("the sender lives");
         stock.connect().await.batch_execute("DELETE FROM oarlock_receipts").await.expect("valid");
@@ -439,19 +448,13 @@ async fn a_late_voter_does_not_repeat_a_step_whose_receipt_is_gone() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a database or a broker"]
-async fn a_last_result_that_is_too_large_for_the_journal_does_not_block_a_retry() {
+async fn a_result_that_is_too_large_for_the_journal_is_not_committed() {
     let Some(stock) = Stock::start(&[]).await else { return };
-    let is_first = AtomicBool::new(true);
-    let handler = move |stock: Arc<Stock>, ctx: Ctx, quotes| {
-        let is_first = is_first.swap(false, Relaxed);
-        async move {
-            stock.increment_with_quotes(&ctx, quotes).await?;
-            if is_first { Err(Failed::again("not yet")) } else { Ok(()) }
-        }
-    };
+    let handler =
+        |stock: Arc<Stock>, ctx: Ctx, quotes| async move { stock.increment_with_quotes(&ctx, quotes).await };
     let shop = stock.replica(|shop| shop, handler).await;
 
-    assert_eq!((take(&shop, 600_000).await, stock.sum().await), (200, 1));
+    assert_eq!((take(&shop, 600_000).await, stock.sum().await), (500, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]

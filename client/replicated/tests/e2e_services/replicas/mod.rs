@@ -1,7 +1,7 @@
 //! Tests of a replicated service with a real cluster and a real backend, over HTTP.
 
 mod bank;
-mod called;
+pub(crate) mod called;
 pub(crate) mod client;
 #[cfg(feature = "postgres")]
 mod database;
@@ -207,9 +207,7 @@ async fn a_handler_that_does_not_fit_its_journal_sets_the_request_aside() {
         };
         let (session, reports) = (cluster.session().await, reports.clone());
         let shop = Service::new(&session, "shop").backend("bank", Backend::plain(&bank.url));
-        let nobody = Backend::plain(format!("http://{}", own_address()));
-        let shop =
-            shop.backend("nobody", nobody).handler("buy", handler).patience(Duration::from_millis(500));
+        let shop = shop.handler("buy", handler).patience(Duration::from_millis(500));
         let shop = shop.on_report(move |what| reports.lock().expect("whole").push(what.to_owned()));
         shop.listen(at.to_string()).instance("shop").start().await.expect("it can start")
     };
@@ -221,9 +219,20 @@ async fn a_handler_that_does_not_fit_its_journal_sets_the_request_aside() {
     assert_eq!(status, 409, "{said}");
     assert!(said.contains("bank: POST /transfer 1") && said.contains("bank: POST /pay 1"), "{said}");
     assert!(reports.lock().expect("whole").iter().any(|what| what.contains("set aside")));
-    // Other requests with the same key continue.
-    assert_eq!(client.reply(&[at], "/buy/a", "2", "").await.0, 200);
-    let open = ServiceOperator::new(&cluster.client, "shop", None).requests().await.expect("Oarlock answers");
-    assert!(open.len() == 1 && open[0].state == RequestState::SetAside, "operators see it: {open:?}");
-    drop(new);
+
+    // The request holds its key, but no other.
+    client.accepted(at, "/buy/a", "2", "", "it is set aside").await;
+    assert_eq!(client.reply(&[at], "/buy/b", "1", "").await.0, 200);
+    let operator = ServiceOperator::new(&cluster.client, "shop", None);
+    let open = operator.requests().await.expect("Oarlock answers");
+    assert!(open[0].state == RequestState::SetAside && open[1].reason.contains("before it"), "{open:?}");
+    assert!(!operator.retry("a", "2").await.expect("Oarlock answers"), "it is not set aside");
+
+    // After the rollback both requests end. The second call was never made, so it may change.
+    cluster.crash(new).await;
+    let _rolled_back = start("/transfer", false).await;
+    for id in ["1", "2"] {
+        assert_eq!(client.reply(&[at], "/buy/a", id, "").await.0, 200);
+    }
+    assert!(bank.executions().values().all(|count| *count == 1), "{:?}", bank.executions());
 }

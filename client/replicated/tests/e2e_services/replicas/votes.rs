@@ -149,7 +149,6 @@ async fn a_late_replica_gets_a_response_from_the_journal_that_no_shim_can_give_i
                 }
                 ctx.call("bank", Request::post("/transfer", &1)).await?;
                 paid.send_modify(|payers| payers[number] = true);
-                // The second call puts the first response into the journal.
                 ctx.call("bank", Request::post("/transfer", &2)).await?;
                 Err::<(), _>(Failed::again("not yet"))
             }

@@ -4,6 +4,7 @@ use crate::shim::core::service::{BackendCall, ForwardError};
 use crate::shim::records::StoredReply;
 use async_trait::async_trait;
 use oarlock_steps::testing::{self, EffectKind, SimulatedWorld};
+use std::time::Duration;
 
 /// Status with which the service says that it is still executing a call.
 pub(super) const BUSY: u16 = 409;
@@ -22,7 +23,19 @@ pub(super) struct ShimDefects {
     pub(super) records_end: bool,
 }
 
+/// Proxy before the service, which answers a call itself.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ProxyFault {
+    pub(super) status: u16,
+    /// True if the proxy has passed the call on before it gives up.
+    pub(super) is_passed_on: bool,
+}
+
 pub(super) struct ServiceModel {
+    /// Fault of the proxy that the next copy of the call meets.
+    pub(super) proxy_fault: Option<ProxyFault>,
+    /// Time by which the time of day has jumped ahead.
+    pub(super) jumped: Duration,
     /// Number of executions of the call.
     pub(super) executions: u32,
     /// True if the service recognises a call that it has executed, and repeats its response.
@@ -34,7 +47,18 @@ pub(super) struct ServiceModel {
 
 impl ServiceModel {
     pub(super) fn new(remembers: bool, defects: ShimDefects) -> Self {
-        Self { executions: 0, remembers, busy: 2, defects }
+        Self { proxy_fault: None, jumped: Duration::ZERO, executions: 0, remembers, busy: 2, defects }
+    }
+
+    /// Passes the call through the proxy.
+    fn receive(&mut self) -> StoredReply {
+        let Some(ProxyFault { status, is_passed_on }) = self.proxy_fault.take() else {
+            return self.execute();
+        };
+        if is_passed_on {
+            self.execute();
+        }
+        StoredReply { status, ..StoredReply::default() }
     }
 
     /// Executes the call. The response contains the number of the execution, so that tests notice a caller that gets
@@ -63,7 +87,7 @@ pub(super) struct CalledService(pub(super) WorldHandle);
 #[async_trait]
 impl BackendCall for CalledService {
     async fn forward(&self) -> Result<StoredReply, ForwardError> {
-        let execute = || self.0.effect(EffectKind::Write, CALL, |world| world.model.execute());
+        let execute = || self.0.effect(EffectKind::Write, CALL, |world| world.model.receive());
         let mut reply = execute().await;
         if reply.is_none() && self.0.lock().model.defects.client_repeats {
             reply = execute().await;

@@ -24,10 +24,12 @@ const ONCE: Scenario = Scenario {
     defects: ShimDefects { client_repeats: false, records_end: false },
     early: false,
     long: false,
+    clock_jumps: false,
     remembers: false,
     insists: false,
     has_operator: false,
     quotes: false,
+    proxy_errors: &[],
 };
 const BY_KEY: Scenario = Scenario { by: By::Key, ..ONCE };
 /// The service supports idempotency keys, and the route repeats interrupted calls.
@@ -37,6 +39,8 @@ const ASKED_AGAIN: Scenario = Scenario { repetition: Repetition::Ask, insists: t
 /// An operator finds out unknown outcomes.
 const WITH_OPERATOR: Scenario = Scenario { has_operator: true, insists: true, ..BY_KEY };
 const QUOTED: Scenario = Scenario { quotes: true, ..BY_KEY };
+/// A proxy stands before the service. Status 503 is missing, because it is final on a route that does not repeat.
+const BEHIND_PROXY: Scenario = Scenario { proxy_errors: &[502, 504], ..ONCE };
 
 fn holds(scenario: Scenario) {
     assert_holds::<ShimRun>(SEEDS, scenario);
@@ -108,8 +112,22 @@ fn a_key_is_the_same_with_and_without_quotes() {
 
 #[test]
 #[ignore = "takes long"]
+fn the_error_of_a_proxy_before_the_service_is_an_interruption() {
+    holds(BEHIND_PROXY);
+    holds(Scenario { proxy_errors: &[502, 504], ..ASKED_AGAIN });
+    holds(Scenario { proxy_errors: &[502, 503, 504], ..REMEMBERS });
+}
+
+#[test]
+#[ignore = "takes long"]
 fn requests_may_be_open_for_days() {
     holds(Scenario { long: true, ..ONCE });
+}
+
+#[test]
+#[ignore = "takes long"]
+fn a_clock_that_jumps_deletes_no_record() {
+    holds(Scenario { clock_jumps: true, ..BY_KEY });
 }
 
 #[test]
@@ -173,6 +191,12 @@ fn caught_taking_not_now_for_an_answer() {
 
 #[test]
 #[ignore = "takes long"]
+fn caught_taking_the_error_of_a_proxy_for_an_answer() {
+    caught(&[ShimRule::ProxyIsNoAnswer], BEHIND_PROXY, "P9");
+}
+
+#[test]
+#[ignore = "takes long"]
 fn caught_asking_only_once() {
     caught(&[ShimRule::AskAgain], ASKED_AGAIN, "P6: somebody never gets an answer");
 }
@@ -193,6 +217,13 @@ fn caught_taking_a_quoted_key_for_another() {
 #[ignore = "takes long"]
 fn caught_removing_the_record_of_an_open_request() {
     caught(&[ShimRule::KeepOpen], Scenario { long: true, ..ONCE }, "P6: the call was executed twice");
+}
+
+#[test]
+#[ignore = "takes long"]
+fn caught_measuring_the_age_of_records_by_the_time_of_day() {
+    let scenario = Scenario { clock_jumps: true, ..BY_KEY };
+    caught(&[ShimRule::RunningTime], scenario, "P6: the call was executed twice");
 }
 
 #[test]

@@ -3,7 +3,9 @@
 //! The client, the owners and their log are simulated; the shims run the code that ships. After the faults comes a
 //! phase without faults. A caller that has no response after this phase would never get one.
 
-use super::called_service::{BUSY, CALL, CalledService, ServiceModel, ShimDefects, World, WorldHandle};
+use super::called_service::{
+    BUSY, CALL, CalledService, ProxyFault, ServiceModel, ShimDefects, World, WorldHandle,
+};
 use crate::call::CallId;
 use crate::records::ServiceKeys;
 use crate::shim::content::CallComparison;
@@ -15,7 +17,7 @@ use oarlock_steps::testing::{ActorId, RunStory, Scheduler, SimulatedEnvironment,
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Actors of each shim: one for calls, and one for everything else.
 const CALLS: [ActorId; 2] = [0, 1];
@@ -48,6 +50,8 @@ pub(super) struct Scenario {
     pub(super) early: bool,
     /// True if days may pass.
     pub(super) long: bool,
+    /// True if the time of day may jump ahead by days.
+    pub(super) clock_jumps: bool,
     /// True if the service recognises calls that it has executed, and responds with 409 while it executes one.
     pub(super) remembers: bool,
     /// True if callers repeat a call with an unknown outcome as long as the outcome could still be found out.
@@ -56,6 +60,8 @@ pub(super) struct Scenario {
     pub(super) has_operator: bool,
     /// True if copies of the call write its key with and without quotes.
     pub(super) quotes: bool,
+    /// Statuses with which a proxy before the service may answer a call, before or after its execution.
+    pub(super) proxy_errors: &'static [u16],
 }
 
 /// Stage of an owner, or of the client with a key.
@@ -83,9 +89,10 @@ enum ShimRunEvent {
     TimePasses,
     Sweep,
     OperatorLooks,
+    ProxyFails,
 }
 
-static EVENTS: [ShimRunEvent; 11] = [
+static EVENTS: [ShimRunEvent; 12] = [
     ShimRunEvent::ClientRepeats,
     ShimRunEvent::RequestArrives,
     ShimRunEvent::EpochPasses,
@@ -97,6 +104,7 @@ static EVENTS: [ShimRunEvent; 11] = [
     ShimRunEvent::TimePasses,
     ShimRunEvent::Sweep,
     ShimRunEvent::OperatorLooks,
+    ShimRunEvent::ProxyFails,
 ];
 
 pub(super) struct ShimRun {
@@ -131,6 +139,11 @@ impl SweepSettings for ShimSettings {
 
     fn keys(&self, _service: &str) -> Option<ServiceKeys> {
         Some(self.2.clone())
+    }
+
+    fn uptime(&self) -> Duration {
+        let world = self.0.lock();
+        (world.now - world.model.jumped).duration_since(UNIX_EPOCH).expect("the simulation begins after 1970")
     }
 }
 
@@ -260,6 +273,11 @@ impl ShimRun {
                 self.end_session(&key);
             }
             ShimRunEvent::ShimCrashes => self.crash(shim),
+            ShimRunEvent::TimePasses if self.scenario.clock_jumps && self.scheduler.random.random() => {
+                let mut world = self.scheduler.world.lock();
+                world.now += 2 * DAY;
+                world.model.jumped += 2 * DAY;
+            }
             ShimRunEvent::TimePasses => {
                 let days = if self.scenario.long { DAY + DAY / 12 } else { DAY / 1440 };
                 // A client with a key must not repeat the call after a day.
@@ -269,6 +287,12 @@ impl ShimRun {
             }
             ShimRunEvent::Sweep => self.sweep(shim),
             ShimRunEvent::OperatorLooks if self.scenario.has_operator => self.look(shim, owner),
+            ShimRunEvent::ProxyFails => {
+                let random = &mut self.scheduler.random;
+                let Some(&status) = self.scenario.proxy_errors.choose(random) else { return };
+                let fault = ProxyFault { status, is_passed_on: random.random() };
+                self.scheduler.world.lock().model.proxy_fault = Some(fault);
+            }
             ShimRunEvent::ClientRepeats
             | ShimRunEvent::RequestArrives
             | ShimRunEvent::OwnerCrashes
@@ -467,6 +491,9 @@ impl ShimRun {
             match answer {
                 CallAnswer::Reply(reply) if reply.status == BUSY => {
                     return Err("P8: a caller is told for good that the service is busy".to_owned());
+                }
+                CallAnswer::Reply(reply) if self.scenario.proxy_errors.contains(&reply.status) => {
+                    return Err("P9: a caller gets a proxy's error as the service's response".to_owned());
                 }
                 CallAnswer::Reply(_) => {}
                 CallAnswer::Unknown(_) if !is_known_later => {}
