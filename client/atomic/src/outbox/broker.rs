@@ -3,6 +3,7 @@
 use crate::message::Message;
 use crate::resource::Failure;
 use async_trait::async_trait;
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 /// Broker that accepts messages and confirms that it has stored them.
@@ -23,6 +24,12 @@ pub trait Broker: Send + Sync {
     /// relay should wait at least before it tries again. The relay calls only this method.
     async fn offer_with_pauses(&self, messages: &[&Message]) -> Vec<(Publication, Duration)> {
         self.offer(messages).await.into_iter().map(|publication| (publication, Duration::ZERO)).collect()
+    }
+
+    /// Returns how many calls the relay may make at a time, each with one message. A slow message then delays only its
+    /// own key. By default `None`: the relay makes one call at a time, with a batch of messages.
+    fn requests_max(&self) -> Option<NonZeroUsize> {
+        None
     }
 }
 

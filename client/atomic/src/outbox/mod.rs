@@ -5,8 +5,9 @@
 //! process at a time under a [`Singleton`], publishes each row with the row's id, waits for the broker's confirmation,
 //! and deletes the row. With [`Relay::keep`], the row stays for some time, for the [journal](crate::journal).
 //!
-//! The relay does not remember the last number that it has read, but reads all rows in each pass: rows get their
-//! numbers before their transactions commit, so a lower number can appear after a higher one.
+//! The relay does not remember the last number that it has read, but begins each read at the lowest one: rows get
+//! their numbers before their transactions commit, so a lower number can appear after a higher one. It reads on while
+//! messages are in flight, so a slow message delays only its own key. RabbitMQ gets one batch at a time.
 //!
 //! | from | to |
 //! | --- | --- |
@@ -48,7 +49,8 @@
 //! * If the relay dies between confirmation and delete, its successor sends the message again.
 //! * A refused message, for example one for which there is no queue, stays in the table and is tried again after
 //!   growing pauses. Messages with the same key wait for it, others do not. After some [attempts](Relay::attempts),
-//!   which take about a quarter of an hour, the message is set aside, and the messages behind it are sent.
+//!   which take about a quarter of an hour, the message is set aside. The messages behind it are then sent, unless
+//!   the relay has the setting [`WhenRefused::Hold`].
 //!   [`Table::list`] shows such messages with the reason, and [`Table::revive`] makes the relay try one again; for all
 //!   of them, `oarlock outbox retry --all`.
 //! * A message that the broker cannot accept at the moment, for example because its queue is full, is tried again until
@@ -59,7 +61,7 @@
 //! ```no_run
 //! use oarlock_atomic::amqp::RabbitMq;
 //! use oarlock_atomic::message::Message;
-//! use oarlock_atomic::outbox::{self, PostgresOutbox, Relay};
+//! use oarlock_atomic::outbox::{self, PostgresOutbox, Relay, WhenRefused};
 //! use oarlock_client::Client;
 //! use oarlock_client::recipes::singleton::Singleton;
 //!
@@ -67,6 +69,7 @@
 //! #     client: Client, mut database: tokio_postgres::Client, config: tokio_postgres::Config,
 //! # ) -> Result<(), Box<dyn std::error::Error>> {
 //! let relay = Relay::new(PostgresOutbox::new(config), RabbitMq::new("amqp://127.0.0.1:5672/%2f")?);
+//! let relay = relay.when_refused(WhenRefused::Hold);
 //! let running = relay.start(Singleton::new(&client, "shop/outbox")); // in every process of the service
 //!
 //! let mut tx = database.transaction().await?;
@@ -81,6 +84,8 @@
 //! [`Singleton`]: oarlock_client::recipes::singleton::Singleton
 
 mod broker;
+mod chores;
+mod clock;
 pub(crate) mod kept;
 #[cfg(feature = "mysql")]
 mod mysql;
@@ -88,11 +93,19 @@ pub(crate) mod portable_sql;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod queues;
+mod reading;
+mod recording;
 mod relay;
+mod relay_state;
+mod relay_term;
 mod retry_queue;
+mod rules;
+mod send_queue;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 mod table;
+#[cfg(test)]
+mod tests;
 mod webhook;
 
 pub use broker::{Broker, Publication};
@@ -101,10 +114,10 @@ pub use mysql::MySqlOutbox;
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresOutbox;
 pub use queues::Queues;
-pub use relay::Relay;
+pub use relay::{Relay, WhenRefused};
 #[cfg(feature = "sqlite")]
 pub use sqlite::SqliteOutbox;
-pub use table::{EntryFilter, OutboxEntry, Refusal, Row, Setback, Table};
+pub use table::{EntryFilter, KeyRows, OutboxEntry, Refusal, Row, Setback, Table};
 pub use webhook::Webhook;
 
 use crate::connect::invalid;

@@ -1,10 +1,12 @@
 //! Outbox in a MariaDB or MySQL database.
 
 use super::kept::{self, KEPT_END};
-use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow, number_list, refuse_replica};
+use super::portable_sql::{
+    PortableSql, SqlDialect, SqlParameter, SqlRow, key_rows, number_list, refuse_replica,
+};
 use super::table::{
-    EntryFilter, IS_NEW, IS_TRIED, OutboxEntry, RIGHTS, Refusal, Row, Setback, Table, limit, message,
-    no_right, no_table, page_query, without_keys,
+    EntryFilter, IS_NEW, IS_TRIED, IS_UNSENT, KeyRows, OutboxEntry, RIGHTS, Refusal, Row, Setback, Table,
+    limit, message, no_right, no_table, page_query, without_keys,
 };
 use crate::local::{mysql_failure, mysql_server_name};
 use crate::mysql::{DeclaredRole, MySql, MySqlRole, with_control_settings};
@@ -12,6 +14,7 @@ use crate::resource::{Failure, Problem, Resource};
 use async_trait::async_trait;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Params, Pool, TxOpts, Value};
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::Mutex;
@@ -125,7 +128,7 @@ impl MySqlOutbox {
 
     /// Reads the first rows that meet a condition, up to the number and the size in bytes of a page.
     async fn first(&self, condition: &str, mut values: Vec<Value>, most: usize) -> Result<Vec<Row>, Failure> {
-        let sql = page_query(&format!("NOT aside AND {condition}"), "o.body");
+        let sql = page_query(condition, "o.body");
         values.push(limit(most).into());
         let rows: Vec<Columns> =
             self.connection().await?.exec(sql, values).await.map_err(|error| self.failure(&error))?;
@@ -188,11 +191,23 @@ impl Table for MySqlOutbox {
     }
 
     async fn page(&self, after: i64, without: &[String], most: usize) -> Result<Vec<Row>, Failure> {
-        self.behind("true", after, without, most).await
+        self.behind("NOT aside", after, without, most).await
     }
 
     async fn new_rows(&self, after: i64, without: &[String], most: usize) -> Result<Vec<Row>, Failure> {
         self.behind(IS_NEW, after, without, most).await
+    }
+
+    async fn unsent(&self, after: i64, without: &[String], most: usize) -> Result<Vec<Row>, Failure> {
+        self.behind(IS_UNSENT, after, without, most).await
+    }
+
+    async fn key_rows(&self, keys: &[String], last: i64) -> Result<BTreeMap<String, KeyRows>, Failure> {
+        key_rows(self, keys, last).await
+    }
+
+    fn can_hold_keys(&self) -> bool {
+        true
     }
 
     async fn tried(&self, after: i64, most: usize) -> Result<Vec<OutboxEntry>, Failure> {
@@ -203,7 +218,8 @@ impl Table for MySqlOutbox {
         if numbers.is_empty() {
             return Ok(Vec::new());
         }
-        self.first(&format!("number IN ({})", number_list(numbers)), Vec::new(), numbers.len()).await
+        self.first(&format!("NOT aside AND number IN ({})", number_list(numbers)), Vec::new(), numbers.len())
+            .await
     }
 
     async fn remove(&self, numbers: &[i64]) -> Result<(), Failure> {

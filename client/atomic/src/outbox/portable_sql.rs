@@ -1,8 +1,10 @@
 //! Interface for statements that are nearly the same in all kinds of databases: those of kept messages and the journal.
 
-use super::table::Table;
+use super::kept::KEPT_END;
+use super::table::{IS_UNSENT, KeyRows, Table};
 use crate::resource::Failure;
 use async_trait::async_trait;
+use std::collections::BTreeMap;
 
 /// Value for a `?` in a statement. Numbers are written into the statement itself.
 #[derive(Clone, Debug)]
@@ -64,6 +66,28 @@ pub(super) async fn refuse_replica(table: &dyn PortableSql) -> Result<(), Failur
         Some(reason) => Err(Failure::Refused { resource: "the database".to_owned(), reason }),
         None => Ok(()),
     }
+}
+
+/// Implements [`Table::key_rows`].
+pub(super) async fn key_rows(
+    table: &dyn PortableSql,
+    keys: &[String],
+    last: i64,
+) -> Result<BTreeMap<String, KeyRows>, Failure> {
+    if keys.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    // MySQL ignores spaces at the end of a text, so only their lengths tell two such keys apart.
+    let query = format!(
+        "SELECT ordering_key, min(number), count(*) FROM oarlock_outbox WHERE number > {KEPT_END} AND number <= {last} \
+         AND ordering_key IN ({}) AND {IS_UNSENT} GROUP BY ordering_key, length(ordering_key)",
+        vec!["?"; keys.len()].join(", ")
+    );
+    let keys: Vec<SqlParameter> = keys.iter().cloned().map(SqlParameter::Text).collect();
+    let of_key = |row: &SqlRow| {
+        (row.text(0).to_owned(), KeyRows { first: row.number(1), count: row.number(2).unsigned_abs() })
+    };
+    Ok(table.select(&query, &keys).await?.iter().map(of_key).collect())
 }
 
 /// Formats numbers as a list for SQL. As parameters, they would need a separate prepared statement for each number of

@@ -1,15 +1,16 @@
 //! Outbox in a PostgreSQL database.
 
 use super::kept::{self, KEPT_END};
-use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow, refuse_replica};
+use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow, key_rows, refuse_replica};
 use super::table::{
-    EntryFilter, IS_NEW, IS_TRIED, OutboxEntry, PAGE_BYTES, RIGHTS, Refusal, Row, Setback, Table, limit,
-    message, no_right, no_table,
+    EntryFilter, IS_NEW, IS_TRIED, IS_UNSENT, KeyRows, OutboxEntry, PAGE_BYTES, RIGHTS, Refusal, Row,
+    Setback, Table, limit, message, no_right, no_table,
 };
 use crate::local::postgres_failure as failure;
 use crate::postgres::PostgresConnector;
 use crate::resource::{Failure, Problem};
 use async_trait::async_trait;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -160,7 +161,7 @@ impl PostgresOutbox {
         // PostgreSQL stores large bodies outside of the row, and can read their length without reading them.
         let query = format!(
             "SELECT {COLUMNS} FROM (SELECT *, sum(octet_length(body)) OVER (ORDER BY number ROWS UNBOUNDED PRECEDING) \
-             - octet_length(body) AS ahead FROM (SELECT {COLUMNS} FROM oarlock_outbox WHERE NOT aside AND {condition} \
+             - octet_length(body) AS ahead FROM (SELECT {COLUMNS} FROM oarlock_outbox WHERE {condition} \
              ORDER BY number LIMIT {}) AS first) AS page WHERE ahead < {PAGE_BYTES} ORDER BY number",
             limit(most)
         );
@@ -170,6 +171,18 @@ impl PostgresOutbox {
             Row::new(row.get(0), attempts.try_into().unwrap_or(0), message, row.get(4))
         };
         Ok(self.query(&query, values).await?.iter().map(row).collect())
+    }
+
+    async fn behind(
+        &self,
+        condition: &str,
+        after: i64,
+        without: &[String],
+        most: usize,
+    ) -> Result<Vec<Row>, Failure> {
+        let after = after.max(KEPT_END);
+        let values: [(&(dyn ToSql + Sync), Type); 2] = [(&after, Type::INT8), (&without, Type::TEXT_ARRAY)];
+        self.first(&format!("number > $1 AND {KEYS} AND {condition}"), &values, most).await
     }
 
     async fn entries(&self, condition: &str, after: i64, most: usize) -> Result<Vec<OutboxEntry>, Failure> {
@@ -232,15 +245,23 @@ impl Table for PostgresOutbox {
     }
 
     async fn page(&self, after: i64, without: &[String], most: usize) -> Result<Vec<Row>, Failure> {
-        let after = after.max(KEPT_END);
-        let values: [(&(dyn ToSql + Sync), Type); 2] = [(&after, Type::INT8), (&without, Type::TEXT_ARRAY)];
-        self.first(&format!("number > $1 AND {KEYS}"), &values, most).await
+        self.behind("NOT aside", after, without, most).await
     }
 
     async fn new_rows(&self, after: i64, without: &[String], most: usize) -> Result<Vec<Row>, Failure> {
-        let after = after.max(KEPT_END);
-        let values: [(&(dyn ToSql + Sync), Type); 2] = [(&after, Type::INT8), (&without, Type::TEXT_ARRAY)];
-        self.first(&format!("number > $1 AND {KEYS} AND {IS_NEW}"), &values, most).await
+        self.behind(IS_NEW, after, without, most).await
+    }
+
+    async fn unsent(&self, after: i64, without: &[String], most: usize) -> Result<Vec<Row>, Failure> {
+        self.behind(IS_UNSENT, after, without, most).await
+    }
+
+    async fn key_rows(&self, keys: &[String], last: i64) -> Result<BTreeMap<String, KeyRows>, Failure> {
+        key_rows(self, keys, last).await
+    }
+
+    fn can_hold_keys(&self) -> bool {
+        true
     }
 
     async fn tried(&self, after: i64, most: usize) -> Result<Vec<OutboxEntry>, Failure> {
@@ -253,7 +274,7 @@ impl Table for PostgresOutbox {
     }
 
     async fn rows(&self, numbers: &[i64]) -> Result<Vec<Row>, Failure> {
-        self.first("number = ANY ($1)", &[(&numbers, Type::INT8_ARRAY)], numbers.len()).await
+        self.first("NOT aside AND number = ANY ($1)", &[(&numbers, Type::INT8_ARRAY)], numbers.len()).await
     }
 
     async fn remove(&self, numbers: &[i64]) -> Result<(), Failure> {

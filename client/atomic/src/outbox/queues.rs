@@ -9,10 +9,13 @@ use futures::future::join_all;
 use oarlock_client::Client;
 use oarlock_client::recipes::queue::Queue;
 use sha2::{Digest, Sha256};
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 /// Time for which a message that is sent again is not put again. Servers remember a name for at most a day.
 const NAMES_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
+/// Maximum number of concurrent writes.
+const WRITES_MAX: usize = 128;
 
 /// Broker for queues in an Oarlock cluster. The topic of a message is the path of its queue. Items of a queue have no
 /// headers, so a message with headers is refused.
@@ -45,5 +48,9 @@ impl Queues {
 impl Broker for Queues {
     async fn publish(&self, messages: &[&Message]) -> Vec<Result<(), Failure>> {
         join_all(messages.iter().map(|message| self.put(message))).await
+    }
+
+    fn requests_max(&self) -> Option<NonZeroUsize> {
+        NonZeroUsize::new(WRITES_MAX)
     }
 }

@@ -1,16 +1,17 @@
 //! Outbox in a SQLite file.
 
 use super::kept::{self, KEPT_END};
-use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow};
+use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow, key_rows};
 use super::table::{
-    EntryFilter, IS_NEW, IS_TRIED, OutboxEntry, Refusal, Row, Setback, Table, limit, message, no_table,
-    page_query, without_keys,
+    EntryFilter, IS_NEW, IS_TRIED, IS_UNSENT, KeyRows, OutboxEntry, Refusal, Row, Setback, Table, limit,
+    message, no_table, page_query, without_keys,
 };
 use crate::local::sqlite_failure as failure;
 use crate::resource::{Failure, Problem};
 use async_trait::async_trait;
 use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, OpenFlags, params, params_from_iter};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
@@ -96,7 +97,7 @@ impl SqliteOutbox {
 
     /// Reads the first rows that meet a condition, up to the number and the size in bytes of a page.
     async fn first(&self, condition: &str, mut values: Vec<Value>, most: usize) -> Result<Vec<Row>, Failure> {
-        let sql = page_query(&format!("NOT aside AND {condition}"), BODY);
+        let sql = page_query(condition, BODY);
         values.push(limit(most).into());
         self.with(move |file| {
             let mut statement = file.prepare(&sql)?;
@@ -162,11 +163,23 @@ impl Table for SqliteOutbox {
     }
 
     async fn page(&self, after: i64, without: &[String], most: usize) -> Result<Vec<Row>, Failure> {
-        self.behind("true", after, without, most).await
+        self.behind("NOT aside", after, without, most).await
     }
 
     async fn new_rows(&self, after: i64, without: &[String], most: usize) -> Result<Vec<Row>, Failure> {
         self.behind(IS_NEW, after, without, most).await
+    }
+
+    async fn unsent(&self, after: i64, without: &[String], most: usize) -> Result<Vec<Row>, Failure> {
+        self.behind(IS_UNSENT, after, without, most).await
+    }
+
+    async fn key_rows(&self, keys: &[String], last: i64) -> Result<BTreeMap<String, KeyRows>, Failure> {
+        key_rows(self, keys, last).await
+    }
+
+    fn can_hold_keys(&self) -> bool {
+        true
     }
 
     async fn tried(&self, after: i64, most: usize) -> Result<Vec<OutboxEntry>, Failure> {
@@ -175,7 +188,8 @@ impl Table for SqliteOutbox {
 
     async fn rows(&self, numbers: &[i64]) -> Result<Vec<Row>, Failure> {
         let numbers: Vec<String> = numbers.iter().map(i64::to_string).collect();
-        self.first(&format!("number IN ({})", numbers.join(", ")), Vec::new(), numbers.len()).await
+        self.first(&format!("NOT aside AND number IN ({})", numbers.join(", ")), Vec::new(), numbers.len())
+            .await
     }
 
     async fn remove(&self, numbers: &[i64]) -> Result<(), Failure> {

@@ -4,12 +4,15 @@ use crate::message::Message;
 use crate::resource::{Failure, Problem};
 use async_trait::async_trait;
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::time::{Duration, SystemTime};
 
 /// Size in bytes of message bodies after which a page ends, to limit the relay's memory. A single message may be
 /// larger.
 pub(super) const PAGE_BYTES: usize = 16 * 1024 * 1024;
+/// Beginning of the `reason` of a set-aside row that holds its key. Tables contain it, so it may not change.
+pub(super) const HOLD_PREFIX: &str = "holds its key: ";
 
 /// Message in the table that is still to be sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,6 +89,31 @@ pub struct OutboxEntry {
     pub is_aside: bool,
 }
 
+/// Unsent rows of one ordering key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyRows {
+    /// Lowest number.
+    pub first: i64,
+    /// Number of rows.
+    pub count: u64,
+}
+
+impl KeyRows {
+    /// Counts a row under its key, if it has one. Rows must come in order.
+    pub(super) fn count_row(by_key: &mut BTreeMap<String, Self>, row: &Row) {
+        if let Some(key) = &row.message.key {
+            by_key.entry(key.clone()).or_insert(Self { first: row.number, count: 0 }).count += 1;
+        }
+    }
+}
+
+impl OutboxEntry {
+    /// Returns whether the message is set aside, and later messages with its key [wait for it](super::WhenRefused::Hold).
+    pub fn holds_key(&self) -> bool {
+        self.is_aside && self.reason.as_ref().is_some_and(|reason| reason.starts_with(HOLD_PREFIX))
+    }
+}
+
 impl Row {
     /// Creates a row from the columns of the table. Rows that were inserted by hand can have invalid headers;
     /// [`flaw`](Self::flaw) then says so.
@@ -103,7 +131,11 @@ impl Row {
 impl Display for Refusal {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Self { number, id, topic, attempts, reason, is_aside } = self;
-        let fate = if *is_aside { "It is set aside" } else { "It is tried again" };
+        let (reason, fate) = match reason.strip_prefix(HOLD_PREFIX) {
+            Some(reason) if *is_aside => (reason, "It is set aside, and later messages with its key wait"),
+            _ if *is_aside => (reason.as_str(), "It is set aside"),
+            _ => (reason.as_str(), "It is tried again"),
+        };
         if *attempts == 0 {
             return write!(f, "message {number} ({id}) to {topic:?} has to wait: {reason}. {fate}");
         }
@@ -133,6 +165,31 @@ pub trait Table: Send + Sync {
     /// can tell.
     async fn new_rows(&self, after: i64, without: &[String], most: usize) -> Result<Vec<Row>, Failure> {
         self.page(after, without, most).await
+    }
+
+    /// Returns rows like [`page`](Self::page), from one snapshot, and also those that
+    /// [hold their key](OutboxEntry::holds_key). May leave out rows without a key that [`tried`](Self::tried) returns.
+    async fn unsent(&self, after: i64, without: &[String], most: usize) -> Result<Vec<Row>, Failure> {
+        self.page(after, without, most).await
+    }
+
+    /// Counts for each of these keys the rows up to the number `last` that [`unsent`](Self::unsent) would return. Leaves
+    /// out keys without such a row.
+    async fn key_rows(&self, keys: &[String], last: i64) -> Result<BTreeMap<String, KeyRows>, Failure> {
+        let mut by_key = BTreeMap::new();
+        let mut after = i64::MIN;
+        while after < last {
+            let rows = self.unsent(after, &[], 1000).await?;
+            after = rows.last().map_or(last, |row| row.number);
+            rows.iter().filter(|row| row.number <= last).for_each(|row| KeyRows::count_row(&mut by_key, row));
+        }
+        Ok(keys.iter().filter_map(|key| by_key.remove_entry(key)).collect())
+    }
+
+    /// Returns whether a relay may use [`WhenRefused::Hold`](super::WhenRefused::Hold). For that, the table must implement
+    /// [`unsent`](Self::unsent), [`list`](Self::list) and [`note`](Self::note). By default, `false`.
+    fn can_hold_keys(&self) -> bool {
+        false
     }
 
     /// Returns the rows after a number that [`new_rows`](Self::new_rows) leaves out because they were refused or
@@ -248,7 +305,10 @@ pub(super) fn without_keys(count: usize) -> String {
 }
 
 /// SQL condition for rows that were never tried, or that an operator has revived.
-pub(super) const IS_NEW: &str = "attempts = 0 AND reason IS NULL";
+pub(super) const IS_NEW: &str = "NOT aside AND attempts = 0 AND reason IS NULL";
+/// SQL condition for [`Table::unsent`]. It contains [`HOLD_PREFIX`] and its length.
+pub(super) const IS_UNSENT: &str = "(NOT aside AND attempts = 0 AND reason IS NULL OR ordering_key IS NOT NULL \
+    AND (NOT aside OR substr(reason, 1, 15) = 'holds its key: '))";
 /// SQL condition for all other rows that are still to be sent.
 pub(super) const IS_TRIED: &str = "NOT aside AND (attempts > 0 OR reason IS NOT NULL)";
 
@@ -300,6 +360,11 @@ pub(super) fn page_query(condition: &str, body: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn queries_know_the_prefix_of_held_rows() {
+        assert!(IS_UNSENT.contains(&format!("1, {}) = '{HOLD_PREFIX}'", HOLD_PREFIX.len())));
+    }
 
     #[test]
     fn headers_that_are_none_are_told_with_the_row() {

@@ -21,6 +21,7 @@ use hyper_util::rt::TokioExecutor;
 use oarlock_tls::Tls;
 use oarlock_tls::http::{Connector, refused_certificate};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
 use tokio::time::timeout;
@@ -283,6 +284,10 @@ impl Broker for Webhook {
             (publication, pause)
         };
         futures::stream::iter(messages).map(post).buffered(REQUESTS_MAX).collect().await
+    }
+
+    fn requests_max(&self) -> Option<NonZeroUsize> {
+        NonZeroUsize::new(REQUESTS_MAX)
     }
 }
 

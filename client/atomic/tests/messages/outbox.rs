@@ -7,7 +7,8 @@ use mysql_async::prelude::Queryable;
 use oarlock_atomic::Failure;
 use oarlock_atomic::message::Message;
 use oarlock_atomic::outbox::{
-    self, Broker, EntryFilter, MySqlOutbox, PostgresOutbox, Publication, Refusal, Relay, SqliteOutbox, Table,
+    self, Broker, EntryFilter, KeyRows, MySqlOutbox, PostgresOutbox, Publication, Refusal, Relay,
+    SqliteOutbox, Table, WhenRefused,
 };
 use oarlock_atomic::postgres::PostgresConnector;
 use oarlock_test_cluster::{NEVER, PATIENCE, finished};
@@ -86,7 +87,8 @@ async fn behaves(table: impl Table + Clone + 'static) {
     assert!(table.page(i64::MIN, &["one".to_owned()], 9).await.unwrap().is_empty());
     assert_eq!(table.page(i64::MIN, &["other".to_owned(), "ONE".to_owned()], 9).await.unwrap().len(), 2);
 
-    assert_eq!(relay(2).pass().await, Ok(0), "what is behind it waits");
+    assert_eq!(relay(2).pass().await, Ok(1), "its key goes on when it is set aside");
+    assert_eq!(broker.bodies(), ["b"]);
     let aside = table.refused(9).await.unwrap();
     assert_eq!(refused(&aside), [(2, true)]);
     assert!(
@@ -94,8 +96,6 @@ async fn behaves(table: impl Table + Clone + 'static) {
         "{}",
         aside[0]
     );
-    assert_eq!(relay(2).pass().await, Ok(1), "and goes on when it is set aside");
-    assert_eq!(broker.bodies(), ["b"]);
 
     let number = aside[0].number;
     assert_eq!((table.revive(number).await, table.revive(number).await), (Ok(true), Ok(false)));
@@ -103,6 +103,29 @@ async fn behaves(table: impl Table + Clone + 'static) {
     assert_eq!(table.discard(number).await, Ok(false), "it is not aside");
     table.refuse(number, "by hand", true).await.unwrap();
     assert_eq!((table.discard(number).await, table.discard(number).await), (Ok(true), Ok(false)));
+}
+
+/// Tests a table with the same rows as [`behaves`], and a relay whose set-aside messages hold their key.
+async fn holds_a_key(table: impl Table + Clone + 'static) {
+    let broker = FakeBroker::default();
+    let relay = Relay::new(table.clone(), broker.clone()).attempts(1).when_refused(WhenRefused::Hold);
+    assert_eq!(relay.pass().await, Ok(2));
+    let held = table.list(EntryFilter::Aside, i64::MIN, 9).await.unwrap().remove(0);
+    assert!(held.holds_key(), "{held:?}");
+    let unsent = table.unsent(i64::MIN, &[], 9).await.unwrap();
+    assert_eq!((unsent.len(), unsent[0].number), (2, held.number));
+    let keys = ["one", "one ", "two"].map(str::to_owned);
+    let counted = table.key_rows(&keys, i64::MAX).await.unwrap();
+    assert_eq!(Vec::from_iter(counted), [("one".to_owned(), KeyRows { first: held.number, count: 2 })]);
+
+    broker.offered.lock().unwrap().clear();
+    assert_eq!(relay.pass().await, Ok(0));
+    assert_eq!(*broker.offered.lock().unwrap(), ["nowhere"], "a relay tries it once at its start");
+    assert_eq!(refused(&table.refused(9).await.unwrap()), [(2, true)]);
+
+    assert_eq!(table.discard(held.number).await, Ok(true));
+    assert_eq!(relay.pass().await, Ok(1));
+    assert_eq!(broker.bodies().last().unwrap(), "b");
 }
 
 /// Tests that a postponed message delays later messages with the same key, is never set aside, and appears in all
@@ -188,6 +211,8 @@ async fn postgresql_sends_each_key_in_order() {
     let mut client = connect(&config).await;
     insert!(client.transaction().await.unwrap(), rows()).commit().await.unwrap();
     behaves(table.clone()).await;
+    insert!(client.transaction().await.unwrap(), rows()).commit().await.unwrap();
+    holds_a_key(table.clone()).await;
     insert!(client.transaction().await.unwrap(), waiting_rows()).commit().await.unwrap();
     lists_what_waits(table.clone()).await;
     client.batch_execute("DELETE FROM oarlock_outbox").await.unwrap();
@@ -219,6 +244,8 @@ async fn sends_each_key_in_order(pool: mysql_async::Pool, server: &str) {
     let begin = async || pool.start_transaction(TxOpts::default()).await.unwrap();
     insert!(begin().await, rows()).commit().await.unwrap();
     behaves(table.clone()).await;
+    insert!(begin().await, rows()).commit().await.unwrap();
+    holds_a_key(table.clone()).await;
     insert!(begin().await, waiting_rows()).commit().await.unwrap();
     lists_what_waits(table.clone()).await;
     pool.get_conn().await.unwrap().query_drop("DELETE FROM oarlock_outbox").await.unwrap();
@@ -238,6 +265,8 @@ async fn sqlite_sends_each_key_in_order() {
     let mut file = rusqlite::Connection::open(&path).unwrap();
     insert!(file.transaction().unwrap(), rows()).commit().unwrap();
     behaves(table.clone()).await;
+    insert!(file.transaction().unwrap(), rows()).commit().unwrap();
+    holds_a_key(table.clone()).await;
     insert!(file.transaction().unwrap(), waiting_rows()).commit().unwrap();
     lists_what_waits(table.clone()).await;
     file.execute_batch("DELETE FROM oarlock_outbox").unwrap();
@@ -391,7 +420,7 @@ async fn messages_that_nobody_takes_delay_no_others() {
     assert_eq!(relay.pass().await, Ok(1));
     let writes = "SELECT count(DISTINCT xmin::text) FROM oarlock_outbox WHERE attempts = 1";
     let writes: i64 = client.query_one(writes, &[]).await.unwrap().get(0);
-    assert_eq!(writes, 8, "refusals of a page are noted together");
+    assert!(writes <= 8, "refusals of a batch are noted together, not in {writes} writes");
     // Refused messages are tried again, after the new ones.
     client.batch_execute(good).await.unwrap();
     broker.offered.lock().unwrap().clear();

@@ -94,8 +94,7 @@ async fn keys_stay_in_order_and_not_now_is_no_refusal() {
     assert_eq!(program.bodies(), ["1", "1"], "the others wait for the first");
     assert!(table.list(EntryFilter::Aside, i64::MIN, 9).await.unwrap().is_empty());
     program.answers.lock().unwrap().extend([200, 422]);
-    assert_eq!(relay.pass().await, Ok(1));
-    assert_eq!(relay.pass().await, Ok(1), "what was refused is set aside, and its key goes on");
+    assert_eq!(relay.pass().await, Ok(2), "what was refused is set aside, and its key goes on");
     assert_eq!(program.bodies(), ["1", "2", "3"]);
     let aside = table.list(EntryFilter::Aside, i64::MIN, 9).await.unwrap();
     assert_eq!(aside[0].reason.as_deref(), Some("it answers 422 Unprocessable Entity"));

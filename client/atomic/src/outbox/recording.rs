@@ -1,0 +1,129 @@
+//! Writes the broker's answers to the table, and then frees their keys.
+
+use super::relay::WhenRefused;
+use super::relay_state::UnrecordedAnswers;
+use super::relay_term::RelayTerm;
+use super::rules::RelayRule;
+use super::table::{HOLD_PREFIX, Refusal, Row, Setback};
+use crate::message::Message;
+use crate::resource::Failure;
+use bytes::Bytes;
+use std::time::Duration;
+
+/// Maximum length of a stored reason, in characters.
+const REASON_CHARS_MAX: usize = 4096;
+
+/// Row that the broker has not accepted.
+pub(super) struct UnsentRow {
+    row: Row,
+    reason: String,
+    /// True if the message was refused. If not, it was only postponed.
+    is_counted: bool,
+    /// Minimum pause that the broker asks for.
+    pause: Duration,
+}
+
+/// Next step for a row that the broker has not accepted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SetbackFate {
+    Retry,
+    SetAside,
+    SetAsideAndHold,
+}
+
+impl UnsentRow {
+    pub(super) fn new(mut row: Row, reason: &str, is_counted: bool, pause: Duration) -> Self {
+        // A retry reads the body again.
+        row.message.body = Bytes::new();
+        // A database or a terminal would not accept control characters.
+        let readable = reason.chars().map(|sign| if sign.is_control() { ' ' } else { sign });
+        Self { row, reason: readable.take(REASON_CHARS_MAX).collect(), is_counted, pause }
+    }
+}
+
+impl RelayTerm {
+    /// Records all answers that have arrived.
+    pub(super) async fn record(&self) -> Result<(), Failure> {
+        let Some(UnrecordedAnswers { confirmed, unsent, .. }) = self.state().answers.take() else {
+            return Ok(());
+        };
+
+        // Confirmed rows come first, because they precede the unsent row of their key.
+        if !confirmed.is_empty() {
+            self.record_confirmed(&confirmed).await?;
+        }
+        if !unsent.is_empty() {
+            self.record_unsent(unsent).await?;
+        }
+
+        self.state().table_outage = None;
+        self.rows_ready.notify_one();
+        Ok(())
+    }
+
+    async fn record_confirmed(&self, numbers: &[i64]) -> Result<(), Failure> {
+        match self.relay.keep {
+            Some(_) => self.relay.answer(self.relay.table.keep(numbers)).await?,
+            None => self.relay.answer(self.relay.table.remove(numbers)).await?,
+        }
+
+        let mut state = self.state();
+        for number in numbers {
+            state.is_read_wanted |= state.sending.release(*number);
+            state.is_read_wanted |= state.retries.forget(*number);
+        }
+        state.unrecorded -= numbers.len();
+        state.sent += numbers.len() as u64;
+        Ok(())
+    }
+
+    async fn record_unsent(&self, rows: Vec<UnsentRow>) -> Result<(), Failure> {
+        // The table comes first. If a key went on before its row was set aside there, a successor would send that row late.
+        let setbacks: Vec<Setback> = rows.iter().map(|unsent| self.setback(unsent)).collect();
+        self.relay.answer(self.relay.table.note(&setbacks)).await?;
+
+        let now = self.now();
+        for (unsent, Setback { number, reason, is_counted, is_aside }) in rows.into_iter().zip(setbacks) {
+            let mut state = self.state();
+            state.unrecorded -= 1;
+            state.sending.release(number);
+            let is_news = state.retries.add_failed(&unsent.row, &reason, now, unsent.pause);
+            match self.fate(&unsent) {
+                SetbackFate::Retry => {}
+                SetbackFate::SetAside => state.is_read_wanted |= state.retries.forget(number),
+                SetbackFate::SetAsideAndHold => state.retries.hold(number),
+            }
+            drop(state);
+
+            if is_counted || is_news {
+                let attempts = unsent.row.attempts + u32::from(is_counted);
+                let Message { id, topic, .. } = unsent.row.message;
+                (self.relay.report)(&Refusal { number, id, topic, attempts, reason, is_aside });
+            }
+        }
+        Ok(())
+    }
+
+    fn fate(&self, unsent: &UnsentRow) -> SetbackFate {
+        if !unsent.is_counted || unsent.row.attempts + 1 < self.relay.attempts {
+            SetbackFate::Retry
+        } else if self.relay.when_refused == WhenRefused::Hold && unsent.row.message.key.is_some() {
+            SetbackFate::SetAsideAndHold
+        } else {
+            SetbackFate::SetAside
+        }
+    }
+
+    fn setback(&self, unsent: &UnsentRow) -> Setback {
+        let fate = self.fate(unsent);
+        // A broker's own words must not make a row hold its key.
+        let reason = unsent.reason.trim_start_matches(HOLD_PREFIX);
+        let is_hold = fate == SetbackFate::SetAsideAndHold && RelayRule::StoreHold.holds();
+        Setback {
+            number: unsent.row.number,
+            reason: if is_hold { format!("{HOLD_PREFIX}{reason}") } else { reason.to_owned() },
+            is_counted: unsent.is_counted,
+            is_aside: fate != SetbackFate::Retry,
+        }
+    }
+}
