@@ -1,7 +1,9 @@
 //! Arguments of `doctor`.
 
+use super::atomic::ResourceArg;
 use clap::Args;
 use oarlock_findings::FindingCode;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Arguments of `doctor`.
@@ -17,6 +19,13 @@ pub struct DoctorArgs {
     /// Ask again at this interval, and print the result whenever it has changed, until interrupted.
     #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "2s", value_parser = crate::text::time)]
     pub watch: Option<Duration>,
+    /// Also look for messages that hold their key in this database's outbox. May be repeated. The variable
+    /// OARLOCK_RESOURCES has a list of NAME=URL.
+    #[arg(long = "resource", value_name = "NAME=URL", conflicts_with = "before_restart")]
+    pub resources: Vec<ResourceArg>,
+    /// Read these databases from the agent's configuration file.
+    #[arg(long, value_name = "FILE", conflicts_with = "before_restart")]
+    pub config: Option<PathBuf>,
 }
 
 fn code(word: &str) -> Result<String, String> {

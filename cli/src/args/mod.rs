@@ -73,7 +73,7 @@ pub use monitor::MonitorVerb;
 pub use name::NameVerb;
 pub use names::{KeyArg, check_empty_names};
 pub use once::{OnceArgs, OverlapPolicy};
-pub use outbox::OutboxArgs;
+pub use outbox::{OutboxArgs, WhenRefusedArg};
 #[cfg(feature = "atomic")]
 pub use outbox::{OutboxVerb, RelayArgs};
 pub use plan::{ClusterPlanArgs, MembersChangeArgs};

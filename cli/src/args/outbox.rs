@@ -1,7 +1,8 @@
 //! Flags of `outbox`, for messages that are sent with a database's transactions.
 
 use super::atomic::ResourceArg;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
+use serde::Deserialize;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -66,6 +67,16 @@ pub enum OutboxVerb {
     },
 }
 
+/// Value of `--when-refused`, and of `when_refused` in the agent's file.
+#[derive(Clone, Copy, Debug, Deserialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum WhenRefusedArg {
+    /// They wait until it is sent or discarded.
+    Hold,
+    /// They are sent.
+    Skip,
+}
+
 /// Arguments of `outbox relay`.
 #[derive(Debug, Args)]
 #[cfg_attr(not(feature = "atomic"), allow(dead_code, reason = "only the databases' drivers can use them"))]
@@ -86,6 +97,10 @@ pub struct RelayArgs {
     /// Number of attempts before a refused message is set aside. 20 attempts take about 15 minutes.
     #[arg(long, default_value_t = 20)]
     pub attempts: u32,
+    /// What happens to later messages with the key of one that is set aside. Default: as the file of --config says, or
+    /// else skip.
+    #[arg(long, value_name = "ACTION")]
+    pub when_refused: Option<WhenRefusedArg>,
     /// Keep sent messages in the table for this long, for `oarlock journal`. Default: as long as [journal] in the file
     /// of --config says, or else not at all.
     #[arg(long, value_name = "TIME", value_parser = crate::text::time)]

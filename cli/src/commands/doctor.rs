@@ -36,7 +36,7 @@ pub async fn run(common: &CommonArgs, args: DoctorArgs) -> ExitResult {
     // `connect` would wait for a login, which needs a leader.
     let client = common.builder()?.connect_lazy(common.endpoints.clone())?;
     if let Some(pause) = args.watch {
-        return watch(common, &client, &args.ignore, pause.max(PAUSE_MIN)).await;
+        return watch(common, &client, &args, pause.max(PAUSE_MIN)).await;
     }
     if args.before_restart {
         return before_restart(common, &client, &args.ignore).await;
@@ -46,7 +46,7 @@ pub async fn run(common: &CommonArgs, args: DoctorArgs) -> ExitResult {
     if let Some(disagreement) = disagreement {
         eprintln!("warning: {disagreement}; list the members of {WHICH_MEMBERS}");
     }
-    let diagnosis = diagnosis?;
+    let diagnosis = with_outboxes(&args, diagnosis?).await?;
     if common.is_json() {
         output::print_json(&as_json(&diagnosis));
     } else {
@@ -137,6 +137,27 @@ async fn add_split_brain(client: &Client, diagnosis: &mut DiagnoseResponse) {
     }
 }
 
+/// Adds the findings about the outboxes of the known databases.
+#[cfg(feature = "atomic")]
+async fn with_outboxes(
+    args: &DoctorArgs,
+    mut diagnosis: DiagnoseResponse,
+) -> Result<DiagnoseResponse, CommandError> {
+    super::outbox::add_held_keys(args, &mut diagnosis).await?;
+    Ok(diagnosis)
+}
+
+#[cfg(not(feature = "atomic"))]
+async fn with_outboxes(
+    args: &DoctorArgs,
+    diagnosis: DiagnoseResponse,
+) -> Result<DiagnoseResponse, CommandError> {
+    if args.resources.is_empty() && args.config.is_none() {
+        return Ok(diagnosis);
+    }
+    Err(CommandError::Usage("this oarlock was built without the drivers of databases".to_owned()))
+}
+
 fn without(ignored: &[String], mut diagnosis: DiagnoseResponse) -> DiagnoseResponse {
     for findings in [&mut diagnosis.findings, &mut diagnosis.pending] {
         findings.retain(|finding| !ignored.contains(&finding.code));
@@ -174,11 +195,12 @@ fn with_hint(mut error: Error) -> Error {
 }
 
 /// Goes on while no member answers, and ends only with a refusal.
-async fn watch(common: &CommonArgs, client: &Client, ignored: &[String], pause: Duration) -> ExitResult {
+async fn watch(common: &CommonArgs, client: &Client, args: &DoctorArgs, pause: Duration) -> ExitResult {
     let (mut shown, mut is_failing) = (None, false);
     loop {
-        match diagnose(client, ignored).await {
+        match diagnose(client, &args.ignore).await {
             Ok(diagnosis) => {
+                let diagnosis = with_outboxes(args, diagnosis).await?;
                 let state = Some(state(&diagnosis));
                 if state != shown && common.is_json() {
                     output::print_json(&as_json(&diagnosis));

@@ -46,3 +46,46 @@ async fn messages_leave_a_database_and_those_that_are_refused_are_listed() {
     assert!(oarlock.text(&["queue", "ls", "/paid"]).contains("order 2"));
     assert!(fails(3, "discard 2").contains("no message 2"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn doctor_reports_a_message_that_holds_its_key_and_retry_warns_of_one_that_did_not() {
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let path = cluster.directory().join("shop.db");
+    let database = rusqlite::Connection::open(&path).expect("the directory is writable");
+    let config = cluster.directory().join("agent.toml");
+    let settings = format!(
+        "[[resource]]\nname = 'shop'\nurl = 'sqlite:{}'\n[[outbox]]\nresource = 'shop'\nto = 'oarlock'\nattempts = 1\n\
+         when_refused = 'hold'\n",
+        path.display()
+    );
+    std::fs::write(&config, settings).expect("the directory is writable");
+    let run = |words: &str| {
+        let config = config.display().to_string();
+        oarlock.run(&words.split(' ').chain(["--config", &config]).collect::<Vec<_>>())
+    };
+    let succeed = |words: &str| {
+        let output = run(words);
+        assert_eq!(output.code, 0, "{words}: {output:?}");
+        output
+    };
+    succeed("outbox init");
+    let insert = "INSERT INTO oarlock_outbox (topic, ordering_key, headers, body) VALUES \
+        ('/paid', 'anna', '{\"kind\": \"a queue has no headers\"}', 'order 1'), ('/paid', 'anna', '{}', 'order 2')";
+    database.execute_batch(insert).expect("any program can insert");
+
+    let sent = succeed("outbox relay --once").out;
+    assert!(sent.contains("later messages with its key wait") && sent.contains("sent: 0"), "{sent}");
+    let doctor = run("doctor");
+    assert!(doctor.out.contains("set-aside: Message 1 in the outbox of shop"), "{doctor:?}");
+    assert!(!run("doctor --ignore set-aside").out.contains("outbox of shop"));
+    assert_eq!(succeed("outbox retry 1").err, "");
+
+    assert!(succeed("outbox relay --once --when-refused skip").out.contains("sent: 1"));
+    assert!(!run("doctor").out.contains("outbox of shop"));
+    for retry in ["outbox retry 1", "outbox retry --all", "work retry message/shop/1", "work retry --all"] {
+        assert!(succeed(retry).err.contains("may have arrived first"), "{retry}");
+        succeed("outbox relay --once --when-refused skip");
+    }
+}

@@ -1,6 +1,7 @@
 //! Relays from outboxes to brokers, as the agent's file describes them.
 
 use super::values::maybe_time;
+use crate::args::WhenRefusedArg;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,6 +21,7 @@ pub struct OutboxOf {
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
     pub attempts: Option<u32>,
+    pub when_refused: Option<WhenRefusedArg>,
     #[serde(default, deserialize_with = "maybe_time")]
     pub patience: Option<Duration>,
     pub election: Option<String>,

@@ -26,6 +26,7 @@ impl OutboxOf {
             exchange: of.exchange,
             headers: of.headers.into_iter().collect(),
             attempts: of.attempts,
+            when_refused: of.when_refused,
             keep: config.journal.as_ref().map(|journal| journal.settings().keep),
             patience: of.patience,
             election: of.election,

@@ -11,6 +11,8 @@ use std::process::ExitCode;
 
 /// Messages that one query reads.
 const PAGE: usize = 1000;
+/// End of the warning about a retried message that did not hold its key.
+const OVERTAKEN: &str = "later messages with that key may have arrived first. To prevent that, set when_refused = \"hold\" for the relay";
 
 /// Lists messages that are not sent yet.
 pub async fn ls(common: &CommonArgs, tables: &[NamedTable], filter: EntryFilter, limit: usize) -> ExitResult {
@@ -72,6 +74,7 @@ fn entry_json(resource: &str, entry: &OutboxEntry) -> Value {
         "attempts": entry.attempts,
         "reason": entry.reason,
         "aside": entry.is_aside,
+        "holds_key": entry.holds_key(),
     })
 }
 
@@ -80,13 +83,25 @@ pub async fn retry(common: &CommonArgs, table: NamedTable, numbers: &[i64]) -> E
     let (name, table) = table;
     let mut missing = Vec::new();
     for number in numbers {
+        let next = table
+            .list(EntryFilter::Aside, number.saturating_sub(1), 1)
+            .await
+            .map_err(oarlock_atomic::Error::from)?;
         if table.revive(*number).await.map_err(oarlock_atomic::Error::from)? {
+            if next.iter().any(|entry| entry.number == *number && is_overtaken(entry)) {
+                eprintln!("warning: message {number} of {name} did not hold its key, so {OVERTAKEN}");
+            }
             print_change(common, &name, *number, "retried", "is tried again");
         } else {
             missing.push(*number);
         }
     }
     success_unless_missing(&name, &missing)
+}
+
+/// Returns whether the relay has gone on with the key of a set-aside message.
+fn is_overtaken(entry: &OutboxEntry) -> bool {
+    entry.key.is_some() && !entry.holds_key()
 }
 
 /// Removes messages.
@@ -124,14 +139,23 @@ fn success_unless_missing(name: &str, missing: &[i64]) -> ExitResult {
 /// Has the relay try all messages again that it has set aside.
 pub async fn retry_all(common: &CommonArgs, tables: &[NamedTable]) -> ExitResult {
     let retried = for_each_table(tables, async |name, table| {
-        let (mut after, mut count) = (i64::MIN, 0_u64);
+        let (mut after, mut count, mut overtaken) = (i64::MIN, 0_u64, 0_u64);
         loop {
             let page = table.list(EntryFilter::Aside, after, PAGE).await?;
             let Some(last) = page.last() else { break };
             after = last.number;
             for entry in &page {
-                count += u64::from(table.revive(entry.number).await?);
+                if table.revive(entry.number).await? {
+                    count += 1;
+                    overtaken += u64::from(is_overtaken(entry));
+                }
             }
+        }
+
+        if overtaken > 0 {
+            eprintln!(
+                "warning: {overtaken} of the messages of {name} did not hold their key, so {OVERTAKEN}"
+            );
         }
         if common.is_json() {
             output::print_json(&json!({ "resource": name, "retried": count }));

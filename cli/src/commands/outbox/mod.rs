@@ -1,6 +1,7 @@
 //! outbox: lets operators look after messages that are sent with a database's transactions.
 
 mod agent_relays;
+mod held_keys;
 mod messages;
 mod relay;
 mod route;
@@ -17,7 +18,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 pub use agent_relays::OutboxRelays;
+pub use held_keys::add_held_keys;
 pub use relay::database_place;
+
+/// Ways to name a database, for error messages.
+const WAYS: &str = "--resource NAME=URL, OARLOCK_RESOURCES or --config";
 
 /// A database's name and its outbox.
 type NamedTable = (String, Arc<dyn Table>);
@@ -57,6 +62,33 @@ pub async fn run(common: &CommonArgs, args: OutboxArgs) -> ExitResult {
     }
 }
 
+/// Has the relay try one message again, for `oarlock work retry`.
+pub async fn retry_message(
+    common: &CommonArgs,
+    known: &KnownDatabases,
+    database: &str,
+    number: i64,
+) -> ExitResult {
+    let Some(table) = tables(known)?.into_iter().find(|(name, _)| name == database) else {
+        return Err(CommandError::Usage(format!(
+            "the database {database:?} is not known; name it by {WAYS}"
+        )));
+    };
+    messages::retry(common, table, &[number]).await
+}
+
+/// Has the relays try all set-aside messages again, for `oarlock work retry --all`. Skips databases without an outbox.
+pub async fn retry_all_messages(common: &CommonArgs, known: &KnownDatabases) -> ExitResult {
+    let mut tables = Vec::new();
+    for opened in open_tables(known) {
+        let (name, table) = opened?;
+        if table.exists().await.unwrap_or(true) {
+            tables.push((name, table));
+        }
+    }
+    messages::retry_all(common, &tables).await
+}
+
 /// Opens the outboxes of the databases that a command concerns. A wrong address is an error for its database only.
 pub fn open_tables(known: &KnownDatabases) -> Vec<Result<NamedTable, CommandError>> {
     let mut tables = Vec::new();
@@ -78,8 +110,7 @@ pub fn open_tables(known: &KnownDatabases) -> Vec<Result<NamedTable, CommandErro
 fn tables(known: &KnownDatabases) -> Result<Vec<NamedTable>, CommandError> {
     let tables = open_tables(known).into_iter().collect::<Result<Vec<_>, _>>()?;
     if tables.is_empty() {
-        let ways = "--resource NAME=URL, OARLOCK_RESOURCES or --config";
-        return Err(CommandError::Usage(format!("no database is known; name them by {ways}")));
+        return Err(CommandError::Usage(format!("no database is known; name them by {WAYS}")));
     }
     Ok(tables)
 }

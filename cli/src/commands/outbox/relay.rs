@@ -1,14 +1,14 @@
 //! outbox relay: sends the messages of outboxes. Of several relays for an outbox, one works at a time.
 
 use super::route::OutboxRoute;
-use crate::args::{CommonArgs, RelayArgs};
+use crate::args::{CommonArgs, RelayArgs, WhenRefusedArg};
 use crate::commands::atomic::KnownDatabases;
 use crate::error::CommandError;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
 use crate::text;
 use futures::StreamExt;
-use oarlock_atomic::outbox::{self, Refusal, Relay};
+use oarlock_atomic::outbox::{self, Refusal, Relay, WhenRefused};
 use oarlock_atomic::{Participant, connect};
 use oarlock_client::Client;
 use oarlock_client::recipes::singleton::{Running, Singleton, Standing};
@@ -97,6 +97,10 @@ impl OutboxRelay {
         let table = outbox::open(url).map_err(wrong)?;
         let relay = Relay::between(table, route.broker(client)?);
         let relay = route.attempts.into_iter().fold(relay, Relay::attempts);
+        let relay = relay.when_refused(match route.when_refused {
+            Some(WhenRefusedArg::Hold) => WhenRefused::Hold,
+            Some(WhenRefusedArg::Skip) | None => WhenRefused::Skip,
+        });
         let relay = route.keep.into_iter().fold(relay, Relay::keep);
         let election = match route.election {
             Some(election) => election,
@@ -189,7 +193,11 @@ pub async fn run(
     let routes = match OutboxRoute::of(&args)? {
         Some(route) => {
             let meant = known.urls().keys().filter(|name| known.is_selected(name));
-            meant.map(|name| (name.clone(), route.clone())).collect()
+            // Another destination is no reason to give up the order that the file asks for.
+            let when_refused = |name| routes.iter().find(|(known, _)| known == name)?.1.when_refused;
+            meant
+                .map(|name| (name.clone(), OutboxRoute { when_refused: when_refused(name), ..route.clone() }))
+                .collect()
         }
         None => routes.into_iter().filter(|(name, _)| known.is_selected(name)).collect::<Vec<_>>(),
     };
@@ -204,7 +212,8 @@ pub async fn run(
         common.builder()?.connect_lazy(common.endpoints.clone())?
     };
     let relay = |(name, route): (String, OutboxRoute)| {
-        let route = OutboxRoute { keep: args.keep, ..route };
+        let route =
+            OutboxRoute { keep: args.keep, when_refused: args.when_refused.or(route.when_refused), ..route };
         Ok((name.clone(), OutboxRelay::new(&client, known, &name, route)?))
     };
     let relays = routes.into_iter().map(relay).collect::<Result<Vec<_>, CommandError>>()?;

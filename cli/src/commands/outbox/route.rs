@@ -1,6 +1,6 @@
 //! Destinations for the messages of outboxes.
 
-use crate::args::RelayArgs;
+use crate::args::{RelayArgs, WhenRefusedArg};
 use crate::error::CommandError;
 use oarlock_atomic::amqp::RabbitMq;
 use oarlock_atomic::outbox::{Broker, Queues, Webhook};
@@ -23,6 +23,8 @@ pub struct OutboxRoute {
     pub headers: Vec<(String, String)>,
     /// Attempts for a message that is refused, before it is set aside.
     pub attempts: Option<u32>,
+    /// Fate of later messages with the key of one that is set aside.
+    pub when_refused: Option<WhenRefusedArg>,
     /// Time for which sent messages stay in the table.
     pub keep: Option<Duration>,
     /// Time limit for a response of the broker.
@@ -55,6 +57,7 @@ impl OutboxRoute {
             exchange: args.exchange.clone(),
             headers: args.headers.iter().map(header).collect::<Result<_, _>>()?,
             attempts: Some(args.attempts),
+            when_refused: None,
             keep: None,
             patience: Some(args.patience),
             election: args.election.clone(),
@@ -130,6 +133,7 @@ mod tests {
             exchange: None,
             headers: Vec::new(),
             attempts: None,
+            when_refused: None,
             keep: None,
             patience: None,
             election: None,
