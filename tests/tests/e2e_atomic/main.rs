@@ -4,7 +4,9 @@
 mod cells;
 mod damage;
 mod doubts;
+mod guide_sql;
 mod journal;
+mod outbox_load;
 mod program;
 mod sites;
 mod stage;

@@ -70,7 +70,7 @@ pub(super) async fn create(database: &Postgres) -> Result<(), Failure> {
     let create = format!(
         "BEGIN READ WRITE; SELECT pg_advisory_xact_lock(hashtext('{RECEIPTS}')); \
          CREATE TABLE IF NOT EXISTS {RECEIPTS} \
-         (id varchar(160) COLLATE \"C\" PRIMARY KEY, result bytea, at timestamptz NOT NULL); COMMIT"
+         (id varchar(160) COLLATE \"C\" PRIMARY KEY, result bytea, at timestamptz NOT NULL DEFAULT now()); COMMIT"
     );
     let control = database.control.lease().await?;
     let there = control.query_typed(TABLE_NAME_QUERY, &[]).await.map_err(|error| database.failure(&error))?;

@@ -6,7 +6,7 @@ mod listener;
 mod load;
 mod repairs;
 mod replicas;
-mod sql;
+pub mod sql;
 mod tables;
 
 use oarlock_atomic::journal::JournalDatabase;
@@ -19,8 +19,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::task::block_in_place;
 
 /// Settings with which commits do not wait for the disk. They still survive a kill of the server.
-const FAST_POSTGRES: [(&str, &str); 1] = [("fsync", "off")];
-const FAST_MARIADB: [(&str, &str); 1] = [("innodb-flush-log-at-trx-commit", "2")];
+pub const FAST_POSTGRES: [(&str, &str); 1] = [("fsync", "off")];
+pub const FAST_MARIADB: [(&str, &str); 1] = [("innodb-flush-log-at-trx-commit", "2")];
 
 /// A cluster of one member, and the command line for it.
 struct JournalCluster {
