@@ -3,14 +3,20 @@
 //! is in Python, and does not use Oarlock.
 //!
 //! `make services` runs this for longer. The environment variable `SHOPS_SECONDS` sets how long processes are killed.
+//! In `deployments`, the shops' handlers change, too.
 
+#[cfg(feature = "postgres")]
+mod deployments;
+#[cfg_attr(not(feature = "postgres"), expect(dead_code, reason = "only `deployments` uses all of it"))]
+mod launcher;
 mod processes;
 
 use crate::harness::ServerCluster;
 use futures::future::join_all;
 use http::Method;
+use launcher::{OrderReply, Programs};
 use oarlock_test_cluster::{Polling, eventually};
-use processes::{Programs, SHOPS, ShopProcesses};
+use processes::{SHOPS, ShopProcesses};
 use rand::Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,16 +39,13 @@ const CUSTOMERS: usize = 4;
 /// Pause between two kills, in milliseconds.
 const PAUSE_MS: std::ops::Range<u64> = 200..3_000;
 
-/// Reply to an order: the number of the customer's orders, the payment, and the booking.
-type Receipt = (u64, Option<String>, Option<String>);
-
 /// Order with the reply that its client got.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Order {
     shop: &'static str,
     customer: usize,
     id: String,
-    receipt: Receipt,
+    receipt: OrderReply,
 }
 
 /// Sends an order until there is a reply.
@@ -138,7 +141,7 @@ async fn no_order_is_paid_twice_whoever_dies() {
 
     let orders = join_all(clients).await.into_iter().flat_map(|orders| orders.expect("each has a reply"));
     let orders: Vec<Order> = orders.collect();
-    let unknown = orders.iter().filter(|order| order.receipt.1.is_none()).count();
+    let unknown = orders.iter().filter(|order| order.receipt.1[0].1.is_none()).count();
     println!("{} orders, of {unknown} nobody knows whether they were paid; killed: {kills:?}", orders.len());
     for order in &orders {
         let again = insist(order.shop, &processes.replicas(order.shop), order.customer, &order.id).await;
@@ -157,13 +160,16 @@ async fn check_the_bank(processes: &ShopProcesses, orders: &[Order]) {
     assert!(twice.is_empty(), "done twice: {twice:?}");
     let mut unknown = BTreeSet::new();
     for Order { shop, customer, id, receipt } in orders {
+        let [(_, paid), (_, booked)] = receipt.1.as_slice() else { panic!("{id}: {receipt:?}") };
         assert!(
-            receipt.2.as_ref().is_some_and(|said| said.starts_with("payment"))
-                && executed.contains_key(&format!("book {shop} {id}")),
+            booked.as_ref().is_some_and(|(_, said)| said.starts_with("payment"))
+                && executed.contains_key(&format!("/book {shop} {id}")),
             "{id}: {receipt:?}"
         );
-        match receipt.1 {
-            Some(_) => assert!(executed.contains_key(&format!("{shop} {id}")), "{shop} {id} was not paid"),
+        match paid {
+            Some(_) => {
+                assert!(executed.contains_key(&format!("/pay {shop} {id}")), "{shop} {id} was not paid")
+            }
             None => drop(unknown.insert(format!("calls/{shop}/customer-{customer}/{id}/0"))),
         }
     }

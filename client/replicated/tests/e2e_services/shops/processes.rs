@@ -1,19 +1,16 @@
 //! Processes of the shops. Each can be killed and started again.
 
-use crate::harness::{ServerCluster, own_address, program, request, send};
+use super::launcher::{BackendSettings, Launcher, Programs, ReplicaSettings, ShopProcess, ShopStep};
+use crate::harness::{ServerCluster, own_address, request, send};
 use crate::shim::kills::start_bank;
 use http::Method;
-use oarlock_test_cluster::{binary, eventually};
+use oarlock_test_cluster::eventually;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::process::Stdio;
-use tempfile::TempDir;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 
 /// Names of the services.
 pub(super) const SHOPS: [&str; 2] = ["rust", "python"];
-const SHOP: &str = include_str!("shop.py");
 
 /// Role of a process.
 #[derive(Clone, Copy)]
@@ -33,116 +30,60 @@ pub(super) enum Victim {
     Shop(usize),
 }
 
-struct ShopProcess {
-    role: Role,
-    at: SocketAddr,
-    /// Address of the service that the process calls.
-    asks: SocketAddr,
-    process: Child,
-}
-
-/// Compiled programs that the test starts.
-pub(super) struct Programs {
-    oarlock: PathBuf,
-    /// The shop in Rust: `examples/shop_replica.rs`.
-    replica: PathBuf,
-}
-
-impl Programs {
-    /// Returns the paths of the programs.
-    pub(super) fn find() -> Self {
-        Self { oarlock: binary("oarlock"), replica: binary("examples/shop_replica") }
-    }
-}
-
 pub(super) struct ShopProcesses {
     cluster: ServerCluster,
     programs: Programs,
-    files: TempDir,
     bank: SocketAddr,
     _bank: Child,
-    members: Vec<ShopProcess>,
+    members: Vec<(Role, ShopProcess)>,
+    launcher: Launcher,
+}
+
+/// Returns the settings of a replica that pays and books through this shim.
+fn settings(name: &'static str, shim: SocketAddr) -> ReplicaSettings {
+    let bank = BackendSettings { kind: "shim", url: format!("http://{shim}"), unknown: "tell" };
+    let steps = ["/pay", "/book"].map(|path| ShopStep { backend: "bank", path: path.to_owned() });
+    ReplicaSettings {
+        name,
+        listen: own_address(),
+        vote: None,
+        database: None,
+        backends: BTreeMap::from([("bank", bank)]),
+        versions: BTreeMap::from([(1, steps.to_vec())]),
+    }
 }
 
 impl ShopProcesses {
     pub(super) async fn start(cluster: ServerCluster, programs: Programs) -> Self {
         let (bank_process, bank) = start_bank().await;
-        let files = tempfile::tempdir().expect("temporary files can be written");
-        let mut processes = Self { cluster, programs, files, bank, _bank: bank_process, members: Vec::new() };
-        let shims = [processes.begin(Role::Shim, bank), processes.begin(Role::Shim, bank)];
-        for number in 0..3 {
-            processes.begin(Role::Replica, shims[number % 2]);
-        }
+        let launcher = Launcher::new(&cluster);
+        let shims = [own_address(), own_address()];
+        let flags =
+            ["--caller", SHOPS[0], "--caller", SHOPS[1], "--route", "/book=repeat"].map(str::to_owned);
+
+        let mut members = Vec::new();
         for shim in shims {
-            let python = processes.begin(Role::Program, shim);
-            processes.sidecar(python, shim);
+            members.push((Role::Shim, launcher.shim(&programs.oarlock, shim, bank, &flags)));
+            let python = settings(SHOPS[1], shim);
+            let program = launcher.program(own_address(), &python, 1);
+            members.push((Role::Sidecar, launcher.agent(&programs.oarlock, program.at, &python)));
+            members.push((Role::Program, program));
         }
-        processes
-    }
-
-    /// Starts a process at a new address.
-    fn begin(&mut self, role: Role, asks: SocketAddr) -> SocketAddr {
-        let at = own_address();
-        let process = self.launch(role, at, asks);
-        self.members.push(ShopProcess { role, at, asks, process });
-        at
-    }
-
-    /// Starts a sidecar of the shop in Python, which calls the bank through this shim.
-    fn sidecar(&mut self, python: SocketAddr, shim: SocketAddr) {
-        let at = own_address();
-        let file = format!(
-            "session_timeout = \"2s\"\n[[replica]]\nname = \"python\"\nprogram = \"http://{python}\"\nhandlers = \"checkout\"\n\
-             listen = \"{at}\"\nbackends.bank.shim = \"http://{shim}\"\n"
-        );
-        std::fs::write(self.file(at), file).expect("temporary files can be written");
-        let process = self.launch(Role::Sidecar, at, python);
-        self.members.push(ShopProcess { role: Role::Sidecar, at, asks: python, process });
-    }
-
-    fn file(&self, at: SocketAddr) -> PathBuf {
-        self.files.path().join(format!("{}.toml", at.port()))
-    }
-
-    fn launch(&self, role: Role, at: SocketAddr, asks: SocketAddr) -> Child {
-        let mut command = match role {
-            Role::Shim => {
-                let mut command = program(&self.programs.oarlock);
-                command.args(["shim", "--name", "bank", "--listen", &at.to_string()]);
-                command.args(["--backend", &format!("http://{asks}"), "--reply-timeout", "5s"]);
-                command.args(["--caller", SHOPS[0], "--caller", SHOPS[1], "--route", "/book=repeat"]);
-                command
-            }
-            Role::Replica => {
-                let mut command = program(&self.programs.replica);
-                command.args([at.to_string(), format!("http://{asks}")]);
-                command
-            }
-            Role::Sidecar => {
-                let mut command = program(&self.programs.oarlock);
-                command.arg("agent").arg("--config").arg(self.file(at));
-                command
-            }
-            Role::Program => {
-                let mut command = program("python3");
-                command.args(["-c", SHOP, &at.ip().to_string(), &at.port().to_string()]);
-                command
-            }
-        };
-        let log = self.files.path().join(format!("{}.log", at.port()));
-        let log = std::fs::File::options().create(true).append(true).open(log);
-        command.env("OARLOCK_ENDPOINTS", self.cluster.urls.join(",")).stdout(Stdio::null());
-        command.stderr(log.expect("temporary files can be written")).spawn().expect("util-linux has setpriv")
+        for number in 0..3 {
+            let rust = settings(SHOPS[0], shims[number % 2]);
+            members.push((Role::Replica, launcher.replica(&programs.replica, &rust)));
+        }
+        Self { cluster, programs, bank, _bank: bank_process, members, launcher }
     }
 
     /// Returns the addresses for a shop's clients.
     pub(super) fn replicas(&self, shop: &str) -> Vec<SocketAddr> {
-        let is_theirs = |member: &&ShopProcess| match member.role {
+        let is_theirs = |(role, _): &&(Role, ShopProcess)| match role {
             Role::Replica => shop == SHOPS[0],
             Role::Sidecar => shop == SHOPS[1],
             Role::Shim | Role::Program => false,
         };
-        self.members.iter().filter(is_theirs).map(|member| member.at).collect()
+        self.members.iter().filter(is_theirs).map(|(_, process)| process.at).collect()
     }
 
     pub(super) fn victims(&self) -> Vec<Victim> {
@@ -157,9 +98,8 @@ impl ShopProcesses {
             return "leader";
         };
 
-        self.members[position].process.kill().await.expect("our own child can be killed");
-        let ShopProcess { role, at, asks, .. } = self.members[position];
-        self.members[position].process = self.launch(role, at, asks);
+        let (role, process) = &mut self.members[position];
+        process.restart().await;
         match role {
             Role::Shim => "shim",
             Role::Replica => "replica",
@@ -178,9 +118,9 @@ impl ShopProcesses {
     pub(super) async fn unknown(&self) -> BTreeSet<String> {
         let mut listed = None;
         eventually("the list can be read", async || {
-            let mut command = Command::new(&self.programs.oarlock);
+            let mut command = self.launcher.command(&self.programs.oarlock);
             command.args(["shim", "unknown", "bank", "-o", "json"]);
-            let ran = command.env("OARLOCK_ENDPOINTS", self.cluster.urls.join(",")).output().await;
+            let ran = command.output().await;
             let ran = ran.expect("it can be run");
             listed = ran.status.success().then(|| String::from_utf8_lossy(&ran.stdout).into_owned());
             listed.is_some()
