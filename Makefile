@@ -253,8 +253,8 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 	./deploy/packages/build.sh $(FAST) "$(DIST)"
 
 NIGHTLY := check-clone check-packages year compat site console test-all test-long test-optimized conformance findings offline recovery planted \
-  fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients \
-  soak-workers half-alive mistakes flipped-bits bounds places etcd-move "controls MINUTES=30"
+  fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=20" soak-clients \
+  soak-workers outbox half-alive mistakes flipped-bits bounds places etcd-move "controls MINUTES=30"
 nightly-parts:
 	@printf '%s\n' $(NIGHTLY)
 
@@ -407,12 +407,21 @@ atomic: export OARLOCK_REQUIRE_DATABASES = 1
 atomic: export TRANSFERS_POOL = 1
 atomic: setup-tests #t transfers over two databases with kills at every step, then messages: make atomic MINUTES=10
 	$(BUILD) $(SERVED) --bin transfers --bin pipeline --test e2e_atomic
-	cargo test $(CARGO_FLAGS) --workspace --test e2e_atomic -- --include-ignored --nocapture --test-threads=1 --skip everybody_dies
+	cargo test $(CARGO_FLAGS) --workspace --test e2e_atomic -- --include-ignored --nocapture --test-threads=1 --skip everybody_dies --skip outbox_load
 	$(BIN)/pipeline run --pool --time $(or $(MINUTES),10)m
 
-services: setup-tests #t shops that pay a bank through shims, with random kills: make services MINUTES=10
-	$(BUILD) $(SERVED) --example shop_replica --test e2e_services
-	SHOPS_SECONDS=$$((60 * $(or $(MINUTES),10))) cargo test $(CARGO_FLAGS) --workspace --test e2e_services -- --include-ignored --nocapture whoever_dies
+outbox: export OARLOCK_REQUIRE_DATABASES = 1
+outbox: setup-tests #t the outbox's order and rate, with slow transactions and messages: make outbox MESSAGES=1000000 ONLY=postgresql
+	$(BUILD) $(SERVED) --test e2e_atomic
+	OUTBOX_MESSAGES=$(or $(MESSAGES),1000000) cargo test $(CARGO_FLAGS) --workspace --test e2e_atomic -- --include-ignored --nocapture --test-threads=1 outbox_load::$(ONLY)
+
+# The shop in Rust needs PostgreSQL's feature. The three tests take turns, and each takes MINUTES.
+services: export SHOPS_SECONDS = $(shell echo $$((60 * $(or $(MINUTES),10))))
+services: export SHOPS_DEPLOY_SECONDS ?= 20
+services: setup-tests #t shops pay a bank under kills and deployments; or one test: make services MINUTES=30 ONLY=voters_charges
+	$(BUILD) $(SERVED) --features oarlock-replicated/postgres --example shop_replica --test e2e_services
+	TEST_PROGRAMS=$(BIN) cargo test $(CARGO_FLAGS) --workspace --features oarlock-replicated/postgres --test e2e_services -- \
+	  --include-ignored --nocapture --test-threads=1 $(or $(ONLY),shops::)
 
 console: setup #t the web console in Chromium, with screenshots of every page
 	@./deploy/setup.sh --console
@@ -445,7 +454,7 @@ bench: build #m first figures: Oarlock by itself on the work of `make measure WH
 	@cat "$$(./bench/compare $(BIN) --quick --servers oarlock)"
 
 # Each measurement is a script of that name in `bench`, which gets the programs of `make fast`, unless a branch below names it.
-MEASUREMENTS := aging archive clients compare console-scale fleet go-client lists micro outages scale sites tail
+MEASUREMENTS := aging archive clients compare console-scale durable fleet go-client lists micro outages scale sites tail
 measure: #m one of the measurements of docs/internals/benchmarks.md: make measure WHAT=compare
 ifneq ($(words $(filter $(MEASUREMENTS),$(WHAT))),1)
 	@echo "WHAT must be one of: $(MEASUREMENTS)" >&2; exit 2
@@ -457,6 +466,10 @@ else ifneq ($(filter aging compare,$(WHAT)),)
 else ifeq ($(WHAT),console-scale)
 	$(BUILD) $(SERVED)
 	tests/console/run.py $(BIN) --measure --keys $(or $(KEYS),1000000) --locks $(or $(LOCKS),10000)
+else ifeq ($(WHAT),durable)
+	$(if $(BEFORE),,$(error name the oarlock to compare with: make measure WHAT=durable BEFORE=PATH))
+	$(BUILD) $(SERVED)
+	./bench/durable $(BIN) $(BEFORE) $(or $(AFTER),$(BIN)/oarlock)
 else ifeq ($(WHAT),fleet)
 	for instances in 100 1000; do \
 	  FLEET_INSTANCES=$$instances cargo test $(CARGO_FLAGS) --workspace --test e2e_objects -- --ignored --nocapture fleet:: || exit; \
