@@ -53,6 +53,7 @@ struct RelayLoad {
 
 /// Waits until a counter reaches `target`, at most for `most`. Returns whether it has. Polls often, for measurements.
 async fn reaches(counter: &AtomicUsize, target: usize, most: Duration) -> bool {
+    // Not a timeout: it ends a slow transaction or a measurement. Only `PATIENCE` without progress fails the test.
     let end = Instant::now() + most;
     while counter.load(Relaxed) < target && Instant::now() < end {
         tokio::time::sleep(Duration::from_millis(5)).await;
