@@ -146,7 +146,7 @@ impl HandlerRun {
         if pauses < QUIET_PAUSES {
             self.place.engine.runtime.pause(pauses).await;
         } else {
-            self.wait_to_retry(pauses, reason).await;
+            self.wait_for_majority(pauses, reason).await;
         }
     }
 }

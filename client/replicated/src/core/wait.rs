@@ -26,8 +26,25 @@ impl HandlerRun {
     /// Reports why the request waits, and pauses before the next attempt.
     pub(super) async fn wait_to_retry(&self, attempt: u32, reason: &str) {
         self.report(&format!("{reason}. It is tried again"));
-        self.store_reason(reason, None).await;
+        self.store_reason(reason, None, None).await;
         self.place.engine.runtime.pause(attempt).await;
+    }
+
+    /// Reports that this voter waits for others, and pauses.
+    ///
+    /// The others may be waiting for an operator. That reason must stay, because voters before release 0.6 store it once.
+    pub(super) async fn wait_for_majority(&self, attempt: u32, reason: &str) {
+        self.report(&format!("{reason}. It is tried again"));
+
+        let engine = &self.place.engine;
+        let name = engine.keys.wait(&self.place.key, &self.job.id);
+        let seen = engine.until_done(|| engine.environment.read(vec![KeySpan::one(name.clone())])).await;
+        let stored = seen.get(&name).and_then(|found| records::read::<WaitRecord>(&found.value));
+        if stored.is_none_or(|stored| stored.unknown.is_none()) {
+            let revision = seen.revision_of(&name);
+            self.store_reason(reason, None, Some(KeyCondition::Unchanged(name, revision))).await;
+        }
+        engine.runtime.pause(attempt).await;
     }
 
     /// Waits before a call is tried again. Ends the run instead if the journal has the call's outcome by then, so that
@@ -66,12 +83,17 @@ impl HandlerRun {
         let seen = engine.until_done(|| engine.environment.read(vec![KeySpan::one(name.clone())])).await;
         self.job.journal().wait.stored = seen.get(&name).and_then(|found| records::read(&found.value));
 
-        self.store_reason(reason, Some(unknown)).await;
+        self.store_reason(reason, Some(unknown), None).await;
         engine.runtime.pause(attempt).await;
     }
 
-    /// Stores the reason why the request waits, if that is due.
-    async fn store_reason(&self, reason: &str, unknown: Option<UnknownStep>) {
+    /// Stores the reason why the request waits, if that is due and `condition` holds.
+    async fn store_reason(
+        &self,
+        reason: &str,
+        unknown: Option<UnknownStep>,
+        condition: Option<KeyCondition>,
+    ) {
         let engine = &self.place.engine;
         let now = engine.now();
         let record = {
@@ -93,8 +115,9 @@ impl HandlerRun {
             record
         };
 
-        // A late write must not list a call as unknown that an operator has let the replica send again.
         let mut when = vec![self.is_open()];
+        when.extend(condition);
+        // A late write must not list a call as unknown that an operator has let the replica send again.
         if let Some(unknown) = record.unknown.as_ref().filter(|unknown| !unknown.has_shim) {
             let attempt = engine.keys.attempt(&self.id(unknown.step));
             let revision = self.job.journal().attempt_revision(unknown.step);

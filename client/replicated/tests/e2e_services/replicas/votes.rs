@@ -102,7 +102,8 @@ async fn a_replica_in_another_time_zone_stops_and_says_where_it_differed() {
 async fn a_replica_with_random_numbers_of_its_own_is_found_before_the_call_leaves() {
     let cluster = ServerCluster::start().await;
     let why = found(&cluster, ReplicaDifference::Luck).await;
-    assert!(why.matches("bank: POST /transfer").count() == 2, "{why}");
+    let (own, majority) = why.split_once("where the majority has").expect("it names both");
+    assert!(own.contains("bank: POST /transfer") && majority.contains("bank: POST /transfer"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -167,4 +168,29 @@ async fn a_late_replica_gets_a_response_from_the_journal_that_no_shim_can_give_i
     }
     assert!(*has_woken.borrow(), "a slow run was interrupted, so a difference of its own would not be found");
     shim.stop().await;
+}
+
+/// Voters of release 0.5.0 elect no step, and list a call as unknown only once.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
+async fn a_voter_without_a_majority_hides_no_unknown_call_of_the_others() {
+    let cluster = ServerCluster::start().await;
+    let shim = cluster.shim("bank", own_address(), |shim| shim).await;
+    let unknown = r#"{"since": 1, "reason": "the shim has ended",
+        "unknown": {"step": 0, "backend": "bank", "what": "POST /transfer", "has_shim": true}}"#;
+    cluster.client.put("/replicated/shop/waits/anna/1", unknown).await.expect("the cluster serves");
+
+    let handler = async |ctx: Ctx, order: String| {
+        Ok(ctx.call("bank", Request::post("/transfer", &order)).await?.status)
+    };
+    let shop = Service::new(&cluster.session().await, "shop").handler("checkout", handler).vote(REPLICAS);
+    let shop = shop.backend("bank", Backend::shim(format!("http://{}", shim.address())));
+    let shop = shop.patience(Duration::from_secs(3)).start().await.expect("it can start");
+
+    // Berta's request begins three seconds later, so Anna's has come to its own reason by then.
+    let client = HttpClient::new();
+    client.accepted(shop.address(), "/checkout/anna", "1", "\"x\"", "is stored").await;
+    client.accepted(shop.address(), "/checkout/berta", "1", "\"x\"", "no majority").await;
+    let said = client.accepted(shop.address(), "/checkout/anna", "1", "\"x\"", "It waits").await;
+    assert!(said.contains("the shim has ended"), "{said}");
 }
