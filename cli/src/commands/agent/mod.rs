@@ -67,7 +67,7 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
     let mut services = AgentServices::start(registry, &config, of_responders, common.is_json())?;
     let transactions = plan.map(|plan| plan.start(&client, common.is_json()));
     let relays = relays.start(common.is_json());
-    let replicas = Replicas::start(&client, &config.replica, config.session_timeout, common.is_json());
+    let mut replicas = Replicas::start(&client, &config.replica, config.session_timeout, common.is_json());
     let monitor = monitor.map(|monitor| monitor.start(common.is_json()));
 
     let mut routes = local_api::reports(services.registrations()).merge(offline);
@@ -80,6 +80,7 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
     let outcome = tokio::select! {
         () = stop.requested() => Ok(ExitCode::SUCCESS),
         failure = local_api::serve(config.http, routes) => failure.map(|()| ExitCode::SUCCESS),
+        failure = replicas.failure() => Err(failure),
         () = follow_reloads(&args.config, &config, &mut services, has_other_work, reloads, &stop) => {
             let message = "no service is registered any more; all were removed or taken over";
             Err(CommandError::ConditionFailed(message.into()))

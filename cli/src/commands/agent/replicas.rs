@@ -2,6 +2,7 @@
 //! program on this machine for the next step.
 
 use crate::commands::agent_file::ReplicaOf;
+use crate::error::CommandError;
 use crate::output::{self, say};
 use oarlock_client::{Client, Error};
 use serde_json::json;
@@ -47,29 +48,32 @@ async fn run_once(
     }
 }
 
-/// Runs a replica, with restarts, until it is told to stop or an error is final.
+/// Runs a replica, with restarts, until it is told to stop. Fails if the replica has stopped with a final error.
 async fn run(
     replica: ReplicaOf,
     client: Client,
     timeout: Duration,
     is_json: bool,
     mut stopped: watch::Receiver<bool>,
-) {
+) -> Result<(), CommandError> {
     let reporter = ReplicaReporter { name: replica.name.clone(), is_json };
     while !*stopped.borrow() {
         match run_once(&replica, &client, timeout, &reporter, &mut stopped).await {
             Ok(()) => {}
             Err(Error::Invalid { message }) => {
-                return reporter.print(&format!("it has stopped: {message}"));
+                reporter.print(&format!("it has stopped: {message}"));
+                return Err(CommandError::Local(format!(
+                    "the replica {} has stopped: {message}",
+                    replica.name
+                )));
             }
-            Err(error) if *stopped.borrow() => {
-                return reporter.print(&format!("it has stopped: {error}"));
-            }
+            Err(error) if *stopped.borrow() => reporter.print(&format!("it has stopped: {error}")),
             Err(error) => reporter.print(&format!("it starts again: {error}")),
         }
         // The pause must not hold up the agent when it stops.
         let _ = tokio::time::timeout(RESTART_PAUSE, stop_requested(&mut stopped)).await;
     }
+    Ok(())
 }
 
 /// Completes when the agent is told to stop, or is gone.
@@ -97,7 +101,7 @@ impl ReplicaReporter {
 /// Replicas that run, or wait for the cluster.
 pub(super) struct Replicas {
     stop: watch::Sender<bool>,
-    running: JoinSet<()>,
+    running: JoinSet<Result<(), CommandError>>,
 }
 
 impl Replicas {
@@ -107,6 +111,19 @@ impl Replicas {
         let (stop, stopped) = watch::channel(false);
         let start = |of: &ReplicaOf| run(of.clone(), client.clone(), timeout, is_json, stopped.clone());
         Self { stop, running: replicas.iter().map(start).collect() }
+    }
+
+    /// Completes when a replica has stopped for good, with the reason. The agent must then end, because its supervisor
+    /// would not notice otherwise that the service has lost a replica.
+    pub(super) async fn failure(&mut self) -> CommandError {
+        loop {
+            match self.running.join_next().await {
+                Some(Ok(Ok(()))) => {}
+                Some(Ok(Err(error))) => return error,
+                Some(Err(panic)) => return CommandError::Local(format!("a replica has stopped: {panic}")),
+                None => return std::future::pending().await,
+            }
+        }
     }
 
     /// Stops all replicas, after they have handed over their work.
