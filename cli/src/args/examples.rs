@@ -191,6 +191,10 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
             "oarlock work settle call/bank/keys/order-8 --not-executed   # exit code 3",
         ],
     ),
+    (
+        "work retry",
+        &["oarlock work retry request/shop/anna/order-9   # exit code 3", "oarlock work retry --all"],
+    ),
     ("work end", &["oarlock work end request/shop/anna/order-9 --error closed   # exit code 3"]),
     ("outbox init", &["oarlock outbox init --resource bank"]),
     ("outbox check", &["oarlock outbox check"]),

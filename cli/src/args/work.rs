@@ -59,7 +59,7 @@ impl FromStr for NamedRoot {
 pub enum WorkState {
     /// A call whose outcome is unknown. An operator must settle it.
     Unknown,
-    /// Not retried until an operator fixes the cause.
+    /// Waits until an operator fixes the cause, and then for `oarlock work retry`.
     SetAside,
     /// Being retried, so far without success.
     Failing,
@@ -78,6 +78,20 @@ pub enum WorkVerb {
     ///
     /// Check the called service's data first. A request that waits for the call then continues.
     Settle(SettleWorkArgs),
+    /// Try a request or message again that was set aside.
+    ///
+    /// Correct the cause first: deploy a handler that fits the request, or let the receiver accept the message.
+    ///
+    /// A request that release 0.5 began may then continue on a higher version of its handler. Check first that the call
+    /// after its last recorded one was not made, or is the same in that version.
+    Retry {
+        /// The request or message, as `oarlock work` lists it.
+        #[arg(required_unless_present = "all")]
+        work: Option<String>,
+        /// All that were set aside.
+        #[arg(long, conflicts_with = "work")]
+        all: bool,
+    },
     /// Fail a request with an error, so that the next request for its key can begin.
     End {
         /// The request, as `oarlock work` lists it.

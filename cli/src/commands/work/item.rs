@@ -55,4 +55,8 @@ pub fn show(mut items: Vec<WorkItem>, is_json: bool) {
         ]);
     }
     table::print(rows, &["SINCE", "WHAT"]);
+
+    if let Some(item) = items.iter().find(|item| item.state == WorkState::SetAside) {
+        eprintln!("To retry what is set aside, correct its cause, and run: oarlock work retry {}", item.name);
+    }
 }

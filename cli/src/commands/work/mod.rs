@@ -1,9 +1,10 @@
-//! work: lists unfinished requests, calls, transactions and messages, and lets an operator settle or end them.
+//! work: lists unfinished requests, calls, transactions and messages, and lets an operator settle, retry or end them.
 
 #[cfg(feature = "atomic")]
 mod databases;
 mod item;
 mod name;
+mod retry;
 mod roots;
 mod services;
 mod settle;
@@ -18,6 +19,8 @@ pub async fn run(common: &CommonArgs, args: WorkArgs) -> Result<ExitCode, Comman
     match &args.verb {
         None => list(common, &args).await,
         Some(WorkVerb::Settle(settle)) => settle::settle(common, &args.roots, settle).await,
+        Some(WorkVerb::Retry { work: Some(work), .. }) => retry::retry(common, &args, work).await,
+        Some(WorkVerb::Retry { work: None, .. }) => retry::retry_all(common, &args).await,
         Some(WorkVerb::End { work, error, status }) => {
             settle::end(common, &args.roots, work, error, *status).await
         }

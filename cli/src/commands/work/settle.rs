@@ -90,7 +90,7 @@ pub async fn end(
 }
 
 /// Usage error that names the right command for this kind of work.
-fn wrong_kind_error(name: &WorkName) -> CommandError {
+pub(super) fn wrong_kind_error(name: &WorkName) -> CommandError {
     let what = match name {
         WorkName::Transaction { id } => {
             format!("`oarlock atomic abort {id}` aborts a transaction that nobody has decided")
@@ -100,12 +100,14 @@ fn wrong_kind_error(name: &WorkName) -> CommandError {
         ),
         WorkName::Prepared { .. } => "the program that prepared it has to finish it".to_owned(),
         WorkName::Call { .. } => "a call is settled: `oarlock work settle`".to_owned(),
-        WorkName::Request { .. } => "a request is ended: `oarlock work end`".to_owned(),
+        WorkName::Request { .. } => {
+            "a request is retried or ended: `oarlock work retry`, `oarlock work end`".to_owned()
+        }
     };
     CommandError::Usage(format!("this verb is not for {name}: {what}"))
 }
 
-fn print_result(common: &CommonArgs, name: &WorkName, became: &str, consequence: &str) {
+pub(super) fn print_result(common: &CommonArgs, name: &WorkName, became: &str, consequence: &str) {
     if common.is_json() {
         output::print_json(&json!({ "work": name.to_string(), "became": became }));
     } else {

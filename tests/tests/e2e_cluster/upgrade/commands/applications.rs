@@ -101,6 +101,7 @@ pub async fn settle_work(operator: &mut HeldLevelOperator) {
     // No service runs, so the cluster answers that there is no such work.
     operator.run_all(&["work", "shim unknown"]);
     operator.run_expecting(NOT_FOUND, "work settle call/bank/keys/order-7 --not-executed");
+    operator.run_expecting(NOT_FOUND, "work retry request/shop/anna/order-7");
     operator.run_expecting(NOT_FOUND, "work end request/shop/anna/order-7 --error closed");
     operator.run_expecting(NOT_FOUND, "shim settle bank keys/order-7 --not-executed");
 }
