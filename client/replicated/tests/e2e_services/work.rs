@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Runs the command. Returns the lines that it has printed, and its exit code.
-async fn oarlock(path: &Path, cluster: &ServerCluster, arguments: &[&str]) -> (i32, Vec<Value>) {
+pub(crate) async fn oarlock(path: &Path, cluster: &ServerCluster, arguments: &[&str]) -> (i32, Vec<Value>) {
     let mut command = program(path);
     command.arg(format!("--timeout={}s", PATIENCE.as_secs()));
     command.args(["-o", "json", "work"]).args(arguments);
