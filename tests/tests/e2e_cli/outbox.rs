@@ -40,6 +40,12 @@ async fn messages_leave_a_database_and_those_that_are_refused_are_listed() {
     assert_eq!((aside.len(), &aside[0]["number"], &aside[0]["aside"]), (1, &json!(2), &json!(true)));
     assert!(aside[0]["reason"].to_string().contains("no headers"), "{aside:?}");
 
+    for work in ["message/bank/2", "--all"] {
+        assert!(oarlock.text(&["work", "retry", work, "--resource", &resource]).contains("tried again"));
+        assert!(lines("ls --aside").is_empty(), "{work}");
+        assert!(text("relay --to oarlock --attempts 1 --once").contains("It is set aside"));
+    }
+
     client.batch_execute("UPDATE oarlock_outbox SET headers = '{}'").await.expect("somebody corrects it");
     assert!(text("retry 2").contains("message 2 of bank is tried again"));
     assert!(text("relay --to oarlock --once").contains("sent: 1"));
