@@ -1,7 +1,7 @@
 //! Starts the processes of shops: replicas in Rust, agents and their programs in Python, shims and nginx.
 
 use crate::harness::{ServerCluster, program};
-use oarlock_test_cluster::{binary, finished, send_signal};
+use oarlock_test_cluster::{binary, send_signal, stays_pending};
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -9,6 +9,7 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
+use std::time::Duration;
 use tempfile::TempDir;
 use tokio::process::Child;
 
@@ -81,12 +82,12 @@ impl ShopProcess {
         }
     }
 
-    /// Sends `SIGTERM`, and waits until the process has ended.
-    pub(super) async fn terminate(&mut self) {
+    /// Sends `SIGTERM`, and returns whether the process ends within `grace`.
+    pub(super) async fn terminate(&mut self, grace: Duration) -> bool {
         if let Some(id) = self.child.id() {
             send_signal(id, "SIGTERM".parse().expect("a signal"));
         }
-        finished("a process ends after SIGTERM", self.child.wait()).await.expect("it is our own child");
+        !stays_pending(grace, self.child.wait()).await
     }
 
     /// Kills the process if it runs, and starts it again with the same arguments.

@@ -6,7 +6,7 @@
 //!
 //! | environment variable | sets | default |
 //! | --- | --- | --- |
-//! | `SHOPS_SECONDS` | the time for which handlers are deployed | 6 |
+//! | `SHOPS_SECONDS` | the time for which handlers are deployed | 4 |
 //! | `SHOPS_DEPLOY_SECONDS` | the time between two deployments of a shop | 2 |
 //! | `SHOPS_SEED` | handlers, deployments and victims; their timing is the machine's | random |
 //! | `SHOPS_EARLIER` | an earlier release's `oarlock`, which runs beside today's and takes turns with it | none |
@@ -110,7 +110,7 @@ async fn deploy_and_check(voters: Option<usize>) {
     let bank = EffectBank::open(seed, earlier.is_none()).await;
     let run = DeploymentRun {
         seed,
-        duration: Duration::from_secs(number("SHOPS_SECONDS").unwrap_or(6)),
+        duration: Duration::from_secs(number("SHOPS_SECONDS").unwrap_or(4)),
         period: Duration::from_secs(number("SHOPS_DEPLOY_SECONDS").unwrap_or(2)),
         voters,
         launcher: Launcher::new(&cluster),

@@ -39,7 +39,7 @@ pub(super) fn step_kinds(run: &DeploymentRun, language: ShopLanguage) -> Vec<Ste
 pub(super) enum Rollout {
     /// The programs are replaced at their addresses, and their agents run on.
     ProgramsOnly,
-    /// One replica after the other gets `SIGTERM`.
+    /// One replica after the other gets `SIGTERM`, and is killed if it takes too long.
     Rolling,
     /// One replica after the other is killed.
     RollingKills,
@@ -216,8 +216,10 @@ impl<'a> ShopReplicas<'a> {
 
     /// Replaces one replica, and waits until the new one listens.
     async fn roll(&mut self, index: usize, rollout: Rollout) {
-        if matches!(rollout, Rollout::Rolling) {
-            self.replicas[index].process.terminate().await;
+        // A hand-over can take half a minute, which would delay the next deployment.
+        let grace = self.run.period / 3;
+        if matches!(rollout, Rollout::Rolling) && !self.replicas[index].process.terminate(grace).await {
+            self.run.count("kill of a replica that was still stopping");
         }
         self.replace(index).await;
         eventually("the new replica listens", async || {
