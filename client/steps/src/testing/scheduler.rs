@@ -34,8 +34,12 @@ pub struct Scheduler<M> {
     last_process: u64,
     /// Priority of each actor, and of late effects.
     priorities: Vec<u32>,
+    /// Number of steps for which each actor, and late effects, still come after all others.
+    stalls: Vec<usize>,
     /// Actor that goes first whenever it has something to do other than waiting.
     favoured: Option<ActorId>,
+    /// True if an actor that only waits for timers gets another priority with each of them.
+    yields_when_idle: bool,
     chances: RunChances,
     /// Log of the run.
     pub story: RunStory,
@@ -74,8 +78,19 @@ impl<M: Send + 'static> Scheduler<M> {
         let mut random = StdRng::seed_from_u64(seed);
         let priorities = (0..=actors).map(|_| random.random()).collect();
         let chances = RunChances::draw(&mut random);
-        let (processes, last_process, story) = (BTreeMap::new(), 0, RunStory::default());
-        Self { world, random, processes, last_process, priorities, favoured: None, chances, story, describe }
+        Self {
+            world,
+            random,
+            processes: BTreeMap::new(),
+            last_process: 0,
+            priorities,
+            stalls: vec![0; actors + 1],
+            favoured: None,
+            yields_when_idle: false,
+            chances,
+            story: RunStory::default(),
+            describe,
+        }
     }
 
     /// Adds a line to the log, with the state of the world.
@@ -93,6 +108,18 @@ impl<M: Send + 'static> Scheduler<M> {
     /// Makes an actor the fastest: its reads and writes go before those of all others. Its timers do not.
     pub fn favour(&mut self, actor: ActorId) {
         self.favoured = Some(actor);
+    }
+
+    /// Makes an actor the slowest for a number of steps, like a process that is suspended. The actor may be [`LATE`].
+    pub fn stall(&mut self, actor: ActorId, steps: usize) {
+        let index = actor.min(self.stalls.len() - 1);
+        self.stalls[index] = steps;
+    }
+
+    /// Keeps actors that poll from using up the steps of a run: one that only waits for timers gets another priority with
+    /// each of them.
+    pub fn yield_when_idle(&mut self) {
+        self.yields_when_idle = true;
     }
 
     /// Drops all processes and pending effects. Those that refer to the world would keep it alive after the run.
@@ -140,6 +167,13 @@ impl<M: Send + 'static> Scheduler<M> {
             let actor = self.random.random_range(0..self.priorities.len());
             self.priorities[actor] = self.random.random();
         }
+        for (priority, steps) in
+            self.priorities.iter_mut().zip(&mut self.stalls).filter(|(_, steps)| **steps > 0)
+        {
+            *steps -= 1;
+            *priority = if *steps > 0 { 0 } else { self.random.random() };
+        }
+
         let mut world = self.world.lock();
         let is_favoured = |effect: &PendingEffect<M>| {
             Some(effect.actor) == self.favoured && effect.kind != EffectKind::Timer
@@ -149,6 +183,14 @@ impl<M: Send + 'static> Scheduler<M> {
         let Some(index) = next else { return };
         let effect = world.effects.remove(index);
         let (actor, kind, name) = (effect.actor, effect.kind, effect.name);
+        if self.yields_when_idle && kind == EffectKind::Timer {
+            let is_busy = |other: &PendingEffect<M>| other.actor == actor && other.kind != EffectKind::Timer;
+            if !world.effects.iter().any(is_busy) {
+                let index = actor.min(self.priorities.len() - 1);
+                self.priorities[index] = self.random.random();
+            }
+        }
+
         let fate =
             if has_faults { self.chances.fate(&mut self.random, actor, kind) } else { EffectFate::Answered };
         (effect.carry_out)(&mut world, fate);
@@ -166,8 +208,8 @@ impl<M: Send + 'static> Scheduler<M> {
         self.processes.insert(self.last_process, RunningProcess { actor, work, is_woken });
     }
 
-    /// Polls all processes until they wait for an effect.
-    fn poll(&mut self) {
+    /// Polls all processes until they wait for an effect. A test calls this after it has woken processes itself.
+    pub fn poll(&mut self) {
         loop {
             let spawned = std::mem::take(&mut self.world.lock().spawned);
             spawned.into_iter().for_each(|(actor, work)| self.add(actor, work));
