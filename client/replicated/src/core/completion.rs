@@ -162,7 +162,8 @@ impl HandlerRun {
         self.set_aside(mismatch, ballot).await
     }
 
-    /// Sets the request aside until it is retried, and waits until the log has that.
+    /// Sets the request aside until it is retried, and waits until the log has that. Only then does the lane report it,
+    /// because this replica may be outvoted.
     pub(super) async fn set_aside(
         &self,
         mismatch: HandlerMismatch,
@@ -171,7 +172,6 @@ impl HandlerRun {
         let engine = &self.place.engine;
         let key = &self.place.key;
         let id = &self.job.id;
-        engine.report_mismatch(key, id, &mismatch);
 
         // Later requests wait, because they would change the state from which the recorded steps follow. Their clients
         // get the reason from the wait record.
