@@ -5,6 +5,7 @@ use crate::body::{BodyError, causes, read};
 use crate::call::{
     CALL, CallId, DIGEST, EPOCH, IDEMPOTENCY_KEY, REPLICA, SHIM, SHIM_VERSION, TOKEN, encode_part,
 };
+use crate::core::rules::ReplicaRule;
 use crate::core::runtime::{OutgoingCall, SendOutcome};
 use crate::message::Response;
 use crate::records::BODY_BYTES_MAX;
@@ -207,7 +208,8 @@ pub(crate) fn is_marked(headers: &HeaderMap) -> bool {
 fn proxy_error(answer: &http::Response<bytes::Bytes>) -> Option<String> {
     let status = answer.status().as_u16();
     let is_from_proxy = (502..=504).contains(&status) && !is_marked(answer.headers());
-    is_from_proxy.then(|| format!("a proxy before the shim answers with status {status}"))
+    (is_from_proxy && ReplicaRule::ProxyIsNotShim.holds())
+        .then(|| format!("a proxy before the shim answers with status {status}"))
 }
 
 /// Interprets a response from a shim's address. It is the backend's response, unless it is the shim's own or a proxy's.

@@ -23,7 +23,7 @@ mod lane;
 mod lane_lease;
 mod ledger;
 pub(crate) mod operator;
-mod rules;
+pub(crate) mod rules;
 mod run;
 pub(crate) mod runtime;
 mod sweep;

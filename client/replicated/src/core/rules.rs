@@ -3,8 +3,8 @@
 /// Rule of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplicaRule {
-    /// Every write of an owner is guarded by its epoch. Otherwise a suspended owner could complete a request that its
-    /// successor has run with another result.
+    /// Every write of an owner is guarded by its epoch. Otherwise a suspended owner could add steps to a request that its
+    /// successor runs, or give a call under way an unknown outcome.
     Epoch,
     /// A request is stored only if neither it nor its reply exists, and an acknowledged reply leaves a marker.
     /// Otherwise a late copy of the request would run again.
@@ -22,7 +22,8 @@ pub(crate) enum ReplicaRule {
     /// A run ends its request only if it has reached every step in its copy of the journal. Otherwise a changed handler
     /// could answer "sold out" to a customer who has paid.
     NoLeftovers,
-    /// A completion is refused if the log has a step after its last one, which other voters may have elected.
+    /// A completion is refused if the log has a step after its last one, because it has arrived late, or because other
+    /// voters have elected that step.
     NoLeftoversInLog,
     /// A call whose connections were all refused is marked as undone. Otherwise it would be unknown after a planned move.
     MarkUndone,
@@ -52,6 +53,9 @@ pub(crate) enum ReplicaRule {
     /// Status 502 or 504 to a call that cannot be repeated means that its outcome is unknown. Otherwise a customer who
     /// has paid could be told that the bank has refused.
     ProxyErrorIsUnknown,
+    /// Status 502, 503 or 504 from a shim's address is a response only if it has the shim's header. Otherwise the error of
+    /// a load balancer would be taken for the bank's refusal.
+    ProxyIsNotShim,
     /// Durations are measured without the time of day. Otherwise a jump of the clock would make a temporary 409 final,
     /// or delete replies early.
     MonotonicTime,

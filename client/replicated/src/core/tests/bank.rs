@@ -31,7 +31,7 @@ pub(super) struct Execution {
 pub(super) struct BankModel {
     pub(super) executions: Vec<Execution>,
     /// Responses by idempotency key, if the bank recognises copies. `None` while the call is being executed.
-    pub(super) recognised: BTreeMap<CallId, Option<Response>>,
+    pub(super) recognised: BTreeMap<(String, CallId), Option<Response>>,
     receipts: BTreeMap<String, Receipt>,
 }
 
@@ -68,13 +68,18 @@ pub(super) fn execute_call(world: &mut World, call: &OutgoingCall) -> Response {
     Response::new(200, [], answer.to_string().into())
 }
 
+/// Returns the key by which copies of a call are recognised. No backend knows the keys that another has seen.
+pub(super) fn idempotency_key(call: &OutgoingCall) -> (String, CallId) {
+    (call.backend.clone(), call.id.clone())
+}
+
 /// Executes a call, unless the bank has executed one with the same idempotency key.
 pub(super) fn execute_once(world: &mut World, call: &OutgoingCall) -> Response {
-    if let Some(Some(response)) = world.model.bank.recognised.get(&call.id) {
+    if let Some(Some(response)) = world.model.bank.recognised.get(&idempotency_key(call)) {
         return response.clone();
     }
     let response = execute_call(world, call);
-    world.model.bank.recognised.insert(call.id.clone(), Some(response.clone()));
+    world.model.bank.recognised.insert(idempotency_key(call), Some(response.clone()));
     response
 }
 

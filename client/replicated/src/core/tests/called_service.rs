@@ -2,6 +2,7 @@
 
 use super::bank::{self, BANK_EFFECT};
 use super::runtime::{World, WorldHandle, keys};
+use super::shop::STOCK;
 use crate::call::{CallId, SHIM_VERSION};
 use crate::caller::from_shim;
 use crate::core::runtime::{OutgoingCall, SendOutcome};
@@ -43,6 +44,13 @@ pub(super) enum CallRoute {
     ShimMissing,
     /// Directly, to a bank that recognises copies of a call, and refuses them while it executes the first one.
     Recognised,
+}
+
+impl CallRoute {
+    /// Returns the route to a backend.
+    pub(super) fn of(world: &World, backend: &str) -> Self {
+        if backend == STOCK { Self::Recognised } else { world.model.route }
+    }
 }
 
 /// Running shims.
@@ -110,7 +118,7 @@ pub(super) async fn send(handle: &WorldHandle, replica: ActorId, call: OutgoingC
     }
 
     let (answer, answered) = oneshot::channel();
-    let route = handle.lock().model.route;
+    let route = CallRoute::of(&handle.lock(), &call.backend);
     let is_direct = matches!(route, CallRoute::Plain | CallRoute::ShimMissing);
     let name = if is_direct { BANK_EFFECT } else { "calls" };
     let world_handle = handle.clone();
@@ -145,13 +153,13 @@ fn receive(
     call: OutgoingCall,
     answer: oneshot::Sender<SendOutcome>,
 ) {
-    let response = match world.model.route {
+    let response = match CallRoute::of(world, &call.backend) {
         CallRoute::Plain | CallRoute::ShimMissing => bank::execute_call(world, &call),
-        CallRoute::Recognised => match world.model.bank.recognised.get(&call.id) {
+        CallRoute::Recognised => match world.model.bank.recognised.get(&bank::idempotency_key(&call)) {
             Some(Some(before)) => before.clone(),
             Some(None) => Response::new(409, [], "the first one is under way".into()),
             None => {
-                world.model.bank.recognised.insert(call.id.clone(), None);
+                world.model.bank.recognised.insert(bank::idempotency_key(&call), None);
                 return world.spawn(LATE, carry_out(handle.clone(), call, answer));
             }
         },

@@ -3,11 +3,13 @@
 
 use super::bank::Execution;
 use super::called_service::CallRoute;
+use super::deployment::requests_aside;
 use super::operator::ENDED;
 use super::run::{Faults, KEY, REQUESTS, ReplicasRun};
 use super::runtime::{World, keys};
-use super::shop::{BankAnswer, NextAction, Order, Plan, SOLD_OUT};
-use crate::records::{HandlerReply, ReplyRecord, StateValues, read};
+use super::shop::{BankAnswer, EFFECTS, NextAction, Order, Plan, SOLD_OUT, reservation};
+use crate::core::job::call_id;
+use crate::records::{AttemptRecord, HandlerReply, ReplyRecord, StateValues, read};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Observations of earlier checks.
@@ -25,6 +27,10 @@ pub(super) struct CheckHistory {
 pub(super) fn check(run: &mut ReplicasRun) -> Result<(), String> {
     let handle = run.scheduler.world.clone();
     let world = handle.lock();
+    if let Some(key) = &world.model.deposed_write {
+        return Err(format!("deposed: a former owner has written {key}"));
+    }
+
     let executions = &world.model.bank.executions;
     let told = run.replies.lock().expect("one thread").len();
     let now = (world.oarlock.revision(), executions.len(), told);
@@ -41,18 +47,33 @@ pub(super) fn check(run: &mut ReplicasRun) -> Result<(), String> {
         ));
     }
 
+    check_aside(&world)?;
+
     let has_new_reply = collect_replies(run, &world)?;
+    let state = world.oarlock.get(&keys().state(KEY)).and_then(|found| read::<StateValues>(&found.value));
+    let state = state.unwrap_or_default();
     if has_new_reply || before.1 != executions.len() {
         for (id, reply) in run.history.replies.iter().filter(|(_, reply)| reply.status != ENDED) {
-            check_reply(run, id, reply, executions)?;
+            check_reply(run, id, reply, executions, &state)?;
         }
     }
 
-    let state = world.oarlock.get(&keys().state(KEY)).and_then(|found| read::<StateValues>(&found.value));
-    let count = state.and_then(|values| values.get("count")?.read::<usize>().ok()).unwrap_or(0);
+    let count = state.get("count").and_then(|count| count.read::<usize>().ok()).unwrap_or(0);
     let orders = run.history.replies.values().filter(|reply| reply.status == 200).count();
     if count != orders {
         return Err(format!("state: {count} orders are counted, and {orders} have replies"));
+    }
+    Ok(())
+}
+
+/// Checks that no request is set aside for a step that its handler makes just as the journal has it.
+fn check_aside(world: &World) -> Result<(), String> {
+    for (id, mismatch) in requests_aside(world) {
+        let attempt = world.oarlock.get(&keys().attempt(&call_id("shop", KEY, id, mismatch.step)));
+        let attempt = attempt.and_then(|found| read::<AttemptRecord>(&found.value));
+        if attempt.is_some_and(|attempt| !attempt.undone && attempt.made.what == mismatch.handler) {
+            return Err(format!("needless: {id} is set aside: {mismatch}"));
+        }
     }
     Ok(())
 }
@@ -96,12 +117,18 @@ fn check_reply(
     id: &str,
     reply: &HandlerReply,
     executions: &[Execution],
+    state: &StateValues,
 ) -> Result<(), String> {
     let order = order_in(reply).ok_or_else(|| format!("untrue: {id} has failed with {reply:?}"))?;
     let end = if reply.status == SOLD_OUT { NextAction::Fail } else { NextAction::Reply };
     let executions: Vec<&Execution> = executions.iter().filter(|done| done.id.request == id).collect();
-    if !run.deployments.plans().any(|plan| fits(plan, &order, &end, &executions)) {
+    let fitting: Vec<&Plan> =
+        run.deployments.plans().filter(|plan| fits(plan, &order, &end, &executions)).collect();
+    if fitting.is_empty() {
         return Err(format!("untrue: {id} was told {order:?}, but the bank has {executions:?}"));
+    }
+    if !fitting.iter().any(|plan| explains_reservations(plan, &order, id, state)) {
+        return Err(format!("state: {id} was told {order:?}, but has left {state:?}"));
     }
 
     let scenario = &run.scenario;
@@ -143,6 +170,15 @@ fn fits(plan: &Plan, order: &Order, end: &NextAction, executions: &[&Execution])
         }
     }
     explained == executions.len()
+}
+
+/// Returns whether a run of the plan makes each step that the request has reserved in the state.
+fn explains_reservations(plan: &Plan, order: &Order, id: &str, state: &StateValues) -> bool {
+    let made = plan.follow(order).made;
+    (0..EFFECTS.len()).all(|step| {
+        let Some(reserved) = state.get(&reservation(id, step)) else { return true };
+        reserved.read::<String>().ok().as_deref() == made.get(step).map(|step| step.effect)
+    })
 }
 
 /// Checks the properties of a run that has ended.

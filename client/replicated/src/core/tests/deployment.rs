@@ -1,19 +1,19 @@
-//! Deployments: new plans, rolled out to one replica or to all, with or without a new version, and rolled back.
+//! Deployments: new plans, rolled out to some replicas or to all, with or without a new version, and rolled back.
 
 use super::program::ProgramProtocol;
 use super::run::{KEY, REQUESTS, ReplicasRun};
 use super::runtime::{Release, World, keys};
 use super::shop::Plan;
 use crate::core::job::call_id;
-use crate::records::{RequestRecord, read};
-use oarlock_steps::testing::ActorId;
+use crate::records::{HandlerMismatch, RequestRecord, read};
+use oarlock_steps::testing::{ActorId, LATE};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
 /// Maximum number of plans in one run.
-const PLANS_MAX: usize = 4;
+const PLANS_MAX: usize = 6;
 
 /// Kind of the deployments in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,11 +56,15 @@ impl DeploymentHistory {
 }
 
 impl ReplicasRun {
-    /// Deploys a new or an earlier plan, on one replica or on all.
+    /// Deploys a new or an earlier plan, on some replicas or on all.
     pub(super) fn deploy(&mut self) {
         let kind = self.scenario.deployments;
         if kind == DeploymentKind::AfterUpgrade && !self.deployments.has_old_journals {
-            return self.upgrade();
+            self.upgrade();
+            // The same deployment may change the handler.
+            if self.scheduler.random.random() {
+                return;
+            }
         }
 
         let random = &mut self.scheduler.random;
@@ -68,19 +72,53 @@ impl ReplicasRun {
         if plans.len() < PLANS_MAX && random.random_bool(0.6) {
             let (version, newest) = plans.last().expect("there is a first plan");
             let keeps_version = kind == DeploymentKind::Careless && random.random();
-            plans.push((version + u32::from(!keeps_version), newest.changed(random)));
+            let base = if random.random_bool(0.7) { newest } else { &plans[0].1 };
+            plans.push((version + u32::from(!keeps_version), base.changed(random)));
         }
 
         // The release may keep earlier versions beside its plan.
         let index =
-            if random.random_bool(0.7) { plans.len() - 1 } else { random.random_range(0..plans.len()) };
+            if random.random_bool(0.6) { plans.len() - 1 } else { random.random_range(0..plans.len()) };
         let first = if random.random_bool(0.3) { 0 } else { index };
         let release: Release = plans[first..=index].iter().cloned().collect();
 
         let replicas = self.scenario.replicas();
-        let one = [*replicas.choose(random).expect("some")];
-        for replica in if random.random() { replicas } else { &one[..] } {
-            self.install(*replica, release.clone());
+        let count =
+            if random.random_bool(0.3) { replicas.len() } else { random.random_range(1..=replicas.len()) };
+        let chosen: Vec<ActorId> = replicas.choose_multiple(random, count).copied().collect();
+        // A replica that keeps its release may still be running a request when the others have ended it.
+        for replica in replicas.iter().filter(|replica| !chosen.contains(replica)) {
+            if self.scheduler.random.random() {
+                self.stall(*replica);
+            }
+        }
+        for replica in chosen {
+            self.install(replica, release.clone());
+        }
+    }
+
+    /// Deploys a version with a further step, while a replica is about to end a request without that step.
+    pub(super) fn deploy_before_completion(&mut self, replica: ActorId) {
+        let plans = &mut self.deployments.plans;
+        if plans.len() == PLANS_MAX {
+            return;
+        }
+        let (version, newest) = plans.last().expect("there is a first plan");
+        let next = (version + 1, newest.extended(&mut self.scheduler.random));
+        plans.push(next.clone());
+
+        if self.scenario.votes.is_some() {
+            // The voter casts its vote when the others have ended the request with the new version.
+            for other in self.scenario.replicas().iter().filter(|other| **other != replica) {
+                self.install(*other, Release::from([next.clone()]));
+            }
+            let steps = self.scheduler.random.random_range(100..600);
+            self.scheduler.stall(replica, steps);
+        } else {
+            // The completion arrives while the new version makes its step.
+            self.install(replica, Release::from([next]));
+            let steps = self.scheduler.random.random_range(5..25);
+            self.scheduler.stall(LATE, steps);
         }
     }
 
@@ -161,8 +199,8 @@ fn downgrade(world: &mut World, id: &str, is_interleaved: bool) {
     }
 }
 
-/// Returns whether a request is set aside.
-pub(super) fn has_request_aside(world: &World) -> bool {
-    let stored = REQUESTS.iter().filter_map(|id| world.oarlock.get(&keys().request(KEY, id)));
-    stored.filter_map(|found| read::<RequestRecord>(&found.value)).any(|request| request.aside.is_some())
+/// Returns the requests that are set aside, each with the reason.
+pub(super) fn requests_aside(world: &World) -> Vec<(&'static str, HandlerMismatch)> {
+    let aside = |id| read::<RequestRecord>(&world.oarlock.get(&keys().request(KEY, id))?.value)?.aside;
+    REQUESTS.into_iter().filter_map(|id| Some((id, aside(id)?))).collect()
 }

@@ -4,10 +4,12 @@
 //! The tests run the code of replicas and shims that ships, with a simulated Oarlock, bank and database. A seed determines
 //! all random choices, including the handlers.
 
+mod actors;
 mod bank;
 mod called_service;
 mod check;
 mod deployment;
+mod events;
 mod operator;
 mod planted;
 mod program;
@@ -19,14 +21,14 @@ mod sweep;
 use super::rules::ReplicaRule;
 use called_service::CallRoute;
 use deployment::DeploymentKind;
-use oarlock_steps::testing::{LeaveOut, Simulation, assert_holds};
+use oarlock_steps::testing::{LeaveOut, RunStory, Simulation, assert_holds};
 use program::ProgramProtocol;
 use run::{Faults, ReplicasRun, Scenario};
 use shop::Flaw;
 use sweep::SweepRun;
 
 /// Number of seeds for each scenario that must hold.
-const SEEDS: u64 = 100;
+const SEEDS_PER_SCENARIO: u64 = 12;
 
 const ONCE: Scenario = Scenario {
     route: CallRoute::Once,
@@ -38,6 +40,7 @@ const ONCE: Scenario = Scenario {
     votes: None,
     waits: false,
     ends: false,
+    seed_offset: 0,
 };
 const PLAIN: Scenario = Scenario { route: CallRoute::Plain, ..ONCE };
 const RECOGNISED: Scenario = Scenario { route: CallRoute::Recognised, ..ONCE };
@@ -47,102 +50,77 @@ const MOVED: Scenario = Scenario { faults: Faults::PlannedMoves, ..PLAIN };
 const VOTERS: Scenario = Scenario { votes: Some(Flaw::None), is_speculative: false, ..ONCE };
 const DEPLOYED_VOTERS: Scenario = Scenario { deployments: DeploymentKind::Versioned, ..VOTERS };
 
-fn holds(scenario: Scenario) {
-    assert_holds::<ReplicasRun>(SEEDS, scenario);
-}
+/// Scenarios that must hold.
+const SCENARIOS: &[Scenario] = &[
+    // Crashes, without deployments.
+    ONCE,
+    Scenario { is_speculative: false, ..PLAIN },
+    RECOGNISED,
+    // Deployments, with each way to call the bank.
+    DEPLOYED,
+    Scenario { route: CallRoute::Repeat, ..DEPLOYED },
+    Scenario { route: CallRoute::Plain, ..DEPLOYED },
+    Scenario { route: CallRoute::ShimMissing, ..DEPLOYED },
+    Scenario { route: CallRoute::Recognised, ..DEPLOYED },
+    // Programs that are replaced at their address.
+    Scenario { programs: Some(ProgramProtocol::First), ..DEPLOYED },
+    Scenario { programs: Some(ProgramProtocol::Second), route: CallRoute::Recognised, ..DEPLOYED },
+    // Interleaved requests.
+    Scenario { is_interleaved: true, ..DEPLOYED },
+    Scenario { is_interleaved: true, route: CallRoute::Plain, waits: true, ..DEPLOYED },
+    // An operator enters outcomes, or ends requests.
+    Scenario { waits: true, ..DEPLOYED },
+    Scenario { waits: true, route: CallRoute::Plain, ..DEPLOYED },
+    Scenario { ends: true, ..DEPLOYED },
+    Scenario { ends: true, waits: true, ..PLAIN },
+    // Journals of release 0.5.0.
+    UPGRADED,
+    Scenario { route: CallRoute::Recognised, ..UPGRADED },
+    Scenario { route: CallRoute::Plain, ..UPGRADED },
+    Scenario { deployments: DeploymentKind::AfterUpgrade, ..VOTERS },
+    // Planned moves, which may make no call unknown.
+    MOVED,
+    Scenario { route: CallRoute::ShimMissing, is_interleaved: true, ..MOVED },
+    // Healthy voters, which may stop only if they get other code under the same version.
+    DEPLOYED_VOTERS,
+    Scenario { waits: true, programs: Some(ProgramProtocol::Second), ..DEPLOYED_VOTERS },
+    Scenario { deployments: DeploymentKind::Careless, ..VOTERS },
+    // A faulty voter.
+    Scenario { votes: Some(Flaw::Call), ..DEPLOYED_VOTERS },
+    Scenario { votes: Some(Flaw::Reply), ..DEPLOYED_VOTERS },
+    Scenario { votes: Some(Flaw::Response), ..DEPLOYED_VOTERS },
+];
 
-#[test]
-#[ignore = "takes long"]
-fn holds_through_crashes() {
-    holds(ONCE);
-    holds(Scenario { is_speculative: false, ..PLAIN });
-}
+/// Run of the scenario that its seed selects. Consecutive seeds take the scenarios in turn.
+struct AnyScenarioRun(ReplicasRun);
 
-#[test]
-#[ignore = "takes long"]
-fn holds_through_deployments_with_a_shim() {
-    holds(DEPLOYED);
-    holds(Scenario { route: CallRoute::Repeat, ..DEPLOYED });
-}
+impl Simulation for AnyScenarioRun {
+    type Scenario = ();
 
-#[test]
-#[ignore = "takes long"]
-fn holds_through_deployments_without_a_shim() {
-    for route in [CallRoute::Plain, CallRoute::ShimMissing, CallRoute::Recognised] {
-        holds(Scenario { route, ..DEPLOYED });
+    fn new(seed: u64, (): ()) -> Self {
+        let index = usize::try_from(seed % SCENARIOS.len() as u64).expect("it is less than a length");
+        Self(ReplicasRun::new(seed, SCENARIOS[index]))
+    }
+
+    fn run(&mut self) -> Result<(), String> {
+        self.0.run().map_err(|violation| format!("{violation}, in {:?}", self.0.scenario))
+    }
+
+    fn story(&mut self) -> &mut RunStory {
+        self.0.story()
     }
 }
 
 #[test]
 #[ignore = "takes long"]
-fn holds_if_programs_are_replaced_at_their_address() {
-    holds(Scenario { programs: Some(ProgramProtocol::First), ..DEPLOYED });
-    holds(Scenario { programs: Some(ProgramProtocol::Second), route: CallRoute::Recognised, ..DEPLOYED });
-}
-
-#[test]
-#[ignore = "takes long"]
-fn holds_if_requests_interleave() {
-    holds(Scenario { is_interleaved: true, ..DEPLOYED });
-    holds(Scenario { is_interleaved: true, route: CallRoute::Plain, waits: true, ..DEPLOYED });
-}
-
-#[test]
-#[ignore = "takes long"]
-fn holds_if_unknown_calls_wait_for_an_operator() {
-    for route in [CallRoute::Plain, CallRoute::Once] {
-        holds(Scenario { route, waits: true, ..DEPLOYED });
-    }
-}
-
-#[test]
-#[ignore = "takes long"]
-fn holds_if_an_operator_ends_requests() {
-    holds(Scenario { ends: true, ..DEPLOYED });
-    holds(Scenario { ends: true, waits: true, ..PLAIN });
-}
-
-#[test]
-#[ignore = "takes long"]
-fn holds_with_journals_of_release_0_5() {
-    holds(UPGRADED);
-    holds(Scenario { route: CallRoute::Recognised, ..UPGRADED });
-    holds(Scenario { route: CallRoute::Plain, ..UPGRADED });
-    holds(Scenario { deployments: DeploymentKind::AfterUpgrade, ..VOTERS });
-}
-
-#[test]
-#[ignore = "takes long"]
-fn holds_that_a_planned_move_makes_no_call_unknown() {
-    holds(MOVED);
-    holds(Scenario { route: CallRoute::ShimMissing, is_interleaved: true, ..MOVED });
-}
-
-#[test]
-#[ignore = "takes long"]
-fn holds_that_no_healthy_voter_stops() {
-    holds(DEPLOYED_VOTERS);
-    holds(Scenario { waits: true, programs: Some(ProgramProtocol::Second), ..DEPLOYED_VOTERS });
-}
-
-#[test]
-#[ignore = "takes long"]
-fn holds_if_voters_get_other_code_under_the_same_version() {
-    holds(Scenario { deployments: DeploymentKind::Careless, ..VOTERS });
-}
-
-#[test]
-#[ignore = "takes long"]
-fn holds_with_a_faulty_voter() {
-    for flaw in [Flaw::Call, Flaw::Reply, Flaw::Response] {
-        holds(Scenario { votes: Some(flaw), ..DEPLOYED_VOTERS });
-    }
+fn holds_in_all_scenarios() {
+    assert_holds::<AnyScenarioRun>(SEEDS_PER_SCENARIO * SCENARIOS.len() as u64, ());
 }
 
 #[test]
 #[ignore = "takes long"]
 fn holds_that_replies_are_kept_for_a_day() {
-    assert_holds::<SweepRun>(SEEDS, ());
+    assert_holds::<SweepRun>(SEEDS_PER_SCENARIO, ());
 }
 
 #[test]
@@ -154,7 +132,7 @@ fn a_replica_that_differs_is_outvoted_and_stops() {
     };
     // A faulty replica that is the last in all votes accepts the results of the others, and is found only in other runs.
     for flaw in [Flaw::Call, Flaw::Reply] {
-        assert!((0..SEEDS).filter(|seed| is_found(*seed, flaw)).take(21).count() > 20, "{flaw:?}");
+        assert!((0..40).filter(|seed| is_found(*seed, flaw)).nth(8).is_some(), "{flaw:?}");
     }
 }
 

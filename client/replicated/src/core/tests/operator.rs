@@ -3,11 +3,11 @@
 use super::bank::BANK_EFFECT;
 use super::called_service::{CallRoute, SHIMS, shim_keys};
 use super::run::{KEY, REQUESTS};
-use super::runtime::{World, WorldHandle, keys};
+use super::runtime::{World, WorldHandle, keys, wait_until};
 use crate::call::CallId;
 use crate::core::job::call_id;
 use crate::core::operator::{self, CallSettlement};
-use crate::records::{HandlerReply, WaitRecord, read};
+use crate::records::{HandlerReply, UnknownStep, WaitRecord, read};
 use crate::shim::core::CallFinding;
 use crate::shim::records::{CallName, OpenRecord, StoredReply};
 use oarlock_steps::testing::{EffectKind, SimulatedEnvironment};
@@ -18,6 +18,11 @@ pub(super) const ENDED: u16 = 599;
 /// Enters the true outcome of each unknown call, at the shim or in the journal.
 pub(super) async fn settle(world: WorldHandle) {
     loop {
+        let has_unknown_call = |world: &World| {
+            unknown_at_shim(world).is_some()
+                || REQUESTS.iter().any(|id| unknown_in_journal(world, id).is_some())
+        };
+        wait_until(&world, has_unknown_call).await;
         world.effect(EffectKind::Timer, "an operator looks", |_| ()).await;
         if world.lock().model.route == CallRoute::Once {
             settle_at_shim(&world).await;
@@ -35,12 +40,15 @@ fn true_answer(world: &World, call: &CallId) -> Option<String> {
     Some(execution.answer.to_string())
 }
 
+/// Returns the call for whose outcome a request waits.
+fn unknown_in_journal(world: &World, id: &str) -> Option<UnknownStep> {
+    read::<WaitRecord>(&world.oarlock.get(&keys().wait(KEY, id))?.value)?.unknown
+}
+
 async fn settle_in_journal(handle: &WorldHandle, id: &str) {
     let settlement = {
         let world = handle.lock();
-        let wait =
-            world.oarlock.get(&keys().wait(KEY, id)).and_then(|found| read::<WaitRecord>(&found.value));
-        let Some(unknown) = wait.and_then(|wait| wait.unknown) else { return };
+        let Some(unknown) = unknown_in_journal(&world, id) else { return };
         // A call that is still on its way may yet be executed, and so may the operator's own previous command.
         if world.is_pending(BANK_EFFECT) || world.has_late_effects() {
             return;

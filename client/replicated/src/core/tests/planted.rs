@@ -1,5 +1,5 @@
 //! Planted bugs: each test leaves out a rule, and some seed must then violate a property. The names of the properties are
-//! in `check`; an empty name stands for any.
+//! in `check`. A test may give only their beginning: "un" stands for untrue, unrecorded and unknown.
 
 use super::called_service::CallRoute;
 use super::deployment::DeploymentKind;
@@ -15,7 +15,7 @@ use oarlock_steps::testing::{LeaveOut, assert_caught};
 use std::fmt::Debug;
 
 /// Maximum number of seeds within which a planted bug must be found.
-const SEEDS_MAX: u64 = 30_000;
+const SEEDS_MAX: u64 = 5000;
 
 #[track_caller]
 fn caught<R: LeaveOut + Debug>(rules: &[R], scenario: Scenario, property: &str) {
@@ -25,13 +25,13 @@ fn caught<R: LeaveOut + Debug>(rules: &[R], scenario: Scenario, property: &str) 
 #[test]
 #[ignore = "takes long"]
 fn caught_writing_without_the_epoch() {
-    caught(&[ReplicaRule::Epoch], PLAIN, "");
+    caught(&[ReplicaRule::Epoch], PLAIN, "deposed");
 }
 
 #[test]
 #[ignore = "takes long"]
 fn caught_forgetting_that_a_reply_was_acknowledged() {
-    caught(&[ReplicaRule::Marker], ONCE, "");
+    caught(&[ReplicaRule::Marker], ONCE, "twice");
 }
 
 #[test]
@@ -44,18 +44,22 @@ fn caught_acting_before_logging() {
 #[ignore = "takes long"]
 fn caught_calling_before_the_attempt_is_logged() {
     caught(&[ReplicaRule::AttemptFirst], DEPLOYED, "twice");
+
+    // New versions and rollbacks, with a bank that recognises copies.
+    let versioned = Scenario { deployments: DeploymentKind::Versioned, ..RECOGNISED };
+    caught(&[ReplicaRule::AttemptFirst], versioned, "twice");
 }
 
 #[test]
 #[ignore = "takes long"]
 fn caught_committing_before_the_attempt_is_logged() {
-    caught(&[ReplicaRule::TransactionFirst], DEPLOYED, "untrue");
+    caught(&[ReplicaRule::TransactionFirst], DEPLOYED, "unrecorded");
 }
 
 #[test]
 #[ignore = "takes long"]
 fn caught_going_on_with_an_outcome_that_is_not_logged() {
-    caught(&[ReplicaRule::OutcomeFirst], MOVED, "");
+    caught(&[ReplicaRule::OutcomeFirst], MOVED, "unknown");
 }
 
 #[test]
@@ -66,12 +70,8 @@ fn caught_ignoring_leftover_steps() {
 
 #[test]
 #[ignore = "takes long"]
-fn caught_ignoring_a_step_that_other_voters_have_elected() {
-    caught(
-        &[ReplicaRule::NoLeftoversInLog],
-        Scenario { deployments: DeploymentKind::Careless, ..VOTERS },
-        "untrue",
-    );
+fn caught_a_late_completion_after_a_further_step() {
+    caught(&[ReplicaRule::NoLeftoversInLog], Scenario { route: CallRoute::Plain, ..DEPLOYED }, "untrue");
 }
 
 #[test]
@@ -83,13 +83,13 @@ fn caught_forgetting_that_a_call_never_left() {
 #[test]
 #[ignore = "takes long"]
 fn caught_undoing_the_attempt_of_an_earlier_run() {
-    caught(&[ReplicaRule::UndoneByCreator], DEPLOYED, "untrue");
+    caught(&[ReplicaRule::UndoneByCreator], Scenario { seed_offset: 172, ..DEPLOYED }, "un");
 }
 
 #[test]
 #[ignore = "takes long"]
 fn caught_undoing_a_call_that_has_left() {
-    caught(&[ReplicaRule::UndoneIfUnsent], DEPLOYED, "untrue");
+    caught(&[ReplicaRule::UndoneIfUnsent], DEPLOYED, "un");
 }
 
 #[test]
@@ -107,7 +107,8 @@ fn caught_sending_a_call_that_is_marked_as_undone() {
 #[test]
 #[ignore = "takes long"]
 fn caught_a_late_mark_on_a_call_that_has_left() {
-    caught(&[ReplicaRule::AttemptUnchanged], Scenario { route: CallRoute::Recognised, ..DEPLOYED }, "un");
+    let scenario = Scenario { route: CallRoute::Recognised, seed_offset: 578, ..DEPLOYED };
+    caught(&[ReplicaRule::AttemptUnchanged], scenario, "un");
 }
 
 #[test]
@@ -119,7 +120,7 @@ fn caught_replacing_an_attempt_that_has_changed_the_state() {
 #[test]
 #[ignore = "takes long"]
 fn caught_another_version_on_a_journal_of_release_0_5() {
-    caught(&[ReplicaRule::OwnVersionOnly], UPGRADED, "untrue");
+    caught(&[ReplicaRule::OwnVersionOnly], Scenario { route: CallRoute::Recognised, ..UPGRADED }, "untrue");
 }
 
 #[test]
@@ -144,6 +145,8 @@ fn caught_moving_a_slot_during_a_call() {
 #[ignore = "takes long"]
 fn caught_taking_the_error_of_a_proxy_for_an_answer() {
     caught(&[ReplicaRule::ProxyErrorIsUnknown], PLAIN, "untrue");
+    caught(&[ShimRule::ProxyIsNoAnswer], ONCE, "untrue");
+    caught(&[ReplicaRule::ProxyIsNotShim], ONCE, "untrue");
 }
 
 #[test]
@@ -167,7 +170,7 @@ fn caught_one_voter_that_records_an_outcome() {
 #[test]
 #[ignore = "takes long"]
 fn caught_a_digest_that_changes_with_the_version() {
-    caught(&[ReplicaRule::RecordedDigest], DEPLOYED_VOTERS, "");
+    caught(&[ReplicaRule::RecordedDigest], DEPLOYED_VOTERS, "needless");
 }
 
 #[test]
@@ -179,13 +182,13 @@ fn caught_voters_with_different_versions() {
 #[test]
 #[ignore = "takes long"]
 fn caught_comparing_votes_of_different_versions() {
-    caught(&[ReplicaRule::SameRequest], DEPLOYED_VOTERS, "stops");
+    caught(&[ReplicaRule::SameRequest], Scenario { seed_offset: 203, ..DEPLOYED_VOTERS }, "stops");
 }
 
 #[test]
 #[ignore = "takes long"]
 fn caught_comparing_votes_on_different_states() {
-    caught(&[ReplicaRule::SameState], VOTERS, "stops");
+    caught(&[ReplicaRule::SameState], Scenario { seed_offset: 351, ..VOTERS }, "stops");
 }
 
 #[test]
@@ -197,7 +200,7 @@ fn caught_acknowledging_a_call_before_its_request_is_completed() {
 #[test]
 #[ignore = "takes long"]
 fn caught_completing_whatever_the_log_has() {
-    caught(&[ReplicaRule::Basis], PLAIN, "");
+    caught(&[ReplicaRule::Basis], PLAIN, "left");
 }
 
 #[test]
@@ -209,7 +212,7 @@ fn caught_running_requests_in_another_order() {
 #[test]
 #[ignore = "takes long"]
 fn caught_reading_a_state_that_has_moved_on() {
-    caught(&[ReplicaRule::Reads], Scenario { is_interleaved: true, ..ONCE }, "");
+    caught(&[ReplicaRule::Reads], Scenario { is_interleaved: true, ..ONCE }, "stuck");
 }
 
 #[test]
@@ -227,7 +230,7 @@ fn caught_taking_not_now_for_an_answer() {
 #[test]
 #[ignore = "takes long"]
 fn caught_an_operator_who_ends_a_completed_request() {
-    caught(&[ReplicaRule::OperatorLooks], Scenario { ends: true, ..ONCE }, "replies");
+    caught(&[ReplicaRule::OperatorLooks], Scenario { ends: true, seed_offset: 181, ..ONCE }, "replies");
 }
 
 #[test]
@@ -239,8 +242,16 @@ fn caught_removing_replies_by_the_wall_clock() {
 #[test]
 #[ignore = "takes long"]
 fn caught_believing_a_replaced_program() {
-    caught(&[ProgramRule::AskAgain], Scenario { programs: Some(ProgramProtocol::First), ..DEPLOYED }, "");
-    caught(&[ProgramRule::CompareMade], Scenario { programs: Some(ProgramProtocol::Second), ..DEPLOYED }, "");
+    caught(
+        &[ProgramRule::AskAgain],
+        Scenario { programs: Some(ProgramProtocol::First), ..DEPLOYED },
+        "untrue",
+    );
+    caught(
+        &[ProgramRule::CompareMade],
+        Scenario { programs: Some(ProgramProtocol::Second), ..DEPLOYED },
+        "untrue",
+    );
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Simulated program in another language, which follows a plan. A deployment can replace it between two questions.
 
 use super::runtime::{World, WorldHandle};
-use super::shop::{BankAnswer, NextAction, Order, Plan, PlannedStep, SOLD_OUT};
+use super::shop::{BankAnswer, NextAction, Order, Plan, PlannedStep, SOLD_OUT, StepKind};
 use crate::core::run::HandlerFunction;
 use crate::remote::{self, ProgramEndpoint, ProgramError};
 use async_trait::async_trait;
@@ -65,7 +65,10 @@ fn answer(plan: &Plan, protocol: ProgramProtocol, question: &Value) -> Value {
     };
 
     let course = plan.follow(&order);
-    let call = |step: &PlannedStep| json!({ "backend": "bank", "path": format!("/{}", step.effect), "body": step.body });
+    let call = |step: &PlannedStep| {
+        let StepKind::Call(backend) = step.kind else { unreachable!("a program has no transactions") };
+        json!({ "backend": backend, "path": format!("/{}", step.effect), "body": step.body })
+    };
     let mut answer = match &course.next {
         NextAction::Step(step) => json!({ "calls": [call(step)] }),
         NextAction::Reply => json!({ "reply": order, "state": { "count": order.number + 1 } }),

@@ -1,44 +1,45 @@
-//! Simulated run: two replicas own a key alternately, and may learn that late; or three replicas vote. Clients send three
-//! requests for the key, each more than once.
+//! Simulated run: two replicas own a key alternately, and may learn that late; or three replicas vote. Clients send up to
+//! three requests for the key, each more than once.
 //!
 //! After the faults comes a phase without faults, in which each plan is deployed in turn while a request is set aside. A
 //! request that is still open after this phase would stay open for ever.
 
+use super::actors::{ClientReplies, client, follow, run_all};
 use super::called_service::{CallRoute, SHIMS, start_shim};
 use super::check::{CheckHistory, check, check_end};
-use super::deployment::{DeploymentHistory, DeploymentKind, has_request_aside};
+use super::deployment::{DeploymentHistory, DeploymentKind, requests_aside};
+use super::events::RunEvents;
 use super::operator;
 use super::program::{self, ProgramProtocol};
-use super::runtime::{Release, ReplicasModel, World, WorldHandle, keys, new_engine};
-use super::shop::{self, Flaw, Plan, PlanStyle};
-use crate::core::engine::ServiceRequest;
+use super::runtime::{Release, ReplicasModel, World, WorldHandle, new_engine};
+use super::shop::{self, BANK, Flaw, Plan, PlanStyle, STOCK};
 use crate::core::{CalledService, CopyHandling, ReplicaEngine, Voter};
-use crate::no_reply::NoReply;
-use crate::records::{HandlerReply, SLOTS};
-use futures::channel::oneshot;
-use oarlock_client::pool::slot_of;
-use oarlock_steps::testing::{ActorId, EffectKind, RunStory, Scheduler, Simulation};
+use oarlock_steps::testing::{ActorId, LATE, RunStory, Scheduler, Simulation};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 const CLIENT: ActorId = 0;
 /// The replicas. Either two own the key alternately, or all three vote.
-const REPLICAS: [ActorId; 3] = [1, 2, 5];
+pub(super) const REPLICAS: [ActorId; 3] = [1, 2, 5];
 /// The voter that may have a flaw.
 const FLAWED: ActorId = REPLICAS[2];
-const OPERATOR: ActorId = 6;
+pub(super) const OPERATOR: ActorId = 6;
 const ACTORS: usize = 7;
 pub(super) const KEY: &str = "k";
 pub(super) const REQUESTS: [&str; 3] = ["a", "b", "c"];
 
-/// Number of steps with faults for owners. Voters get three times as many.
-const STEPS: usize = 500;
+/// Number of steps with faults. Voters get three times as many, here and below.
+const STEPS: usize = 300;
 /// Maximum number of steps without faults.
-const STEPS_AFTER: usize = 40_000;
-/// Number of steps between two rollbacks after the faults, in which a request can end.
-const STEPS_PER_ROLLBACK: usize = 1000;
+const STEPS_AFTER: usize = 6000;
+/// Number of steps between two rollbacks after the faults, in which a request can be retried.
+const STEPS_PER_ROLLBACK: usize = 100;
+/// Number of steps after which clients send their requests again, when the faults are over.
+const STEPS_PER_TIMEOUT: usize = 50;
+/// Number of steps after the last reply, for voters.
+const STEPS_TO_CATCH_UP: usize = 20;
 /// Largest error of a wall clock: 30 hours.
 pub(super) const CLOCK_ERROR_MICROS: i64 = 30 * 3600 * 1_000_000;
 
@@ -57,6 +58,8 @@ pub(super) struct Scenario {
     pub(super) waits: bool,
     /// True if an operator ends requests with an error.
     pub(super) ends: bool,
+    /// Number that is added to each seed, so that the search for a rare error begins where it was last found.
+    pub(super) seed_offset: u64,
 }
 
 /// Faults of a run. Connections are refused in each.
@@ -72,10 +75,12 @@ impl Scenario {
     pub(super) fn replicas(&self) -> &'static [ActorId] {
         if self.votes.is_some() { &REPLICAS } else { &REPLICAS[..2] }
     }
-}
 
-/// Replies that clients have got, by request.
-type ClientReplies = Arc<Mutex<Vec<(&'static str, HandlerReply)>>>;
+    /// Returns the factor by which a request takes more steps than with owners.
+    pub(super) fn slowness(&self) -> usize {
+        if self.votes.is_some() { 3 } else { 1 }
+    }
+}
 
 pub(super) struct ReplicasRun {
     pub(super) scheduler: Scheduler<ReplicasModel>,
@@ -83,6 +88,8 @@ pub(super) struct ReplicasRun {
     pub(super) replies: ClientReplies,
     pub(super) deployments: DeploymentHistory,
     pub(super) history: CheckHistory,
+    /// Revision, epoch and planned move of which the actors know.
+    announced: (u64, u64, bool),
     /// True if the replica with a flaw has stopped.
     pub(super) is_flaw_found: bool,
 }
@@ -91,11 +98,15 @@ impl Simulation for ReplicasRun {
     type Scenario = Scenario;
 
     fn new(seed: u64, scenario: Scenario) -> Self {
+        let seed = seed + scenario.seed_offset;
         let mut model = ReplicasModel::new(seed, REPLICAS[0], scenario.route);
         model.has_proxy_errors = scenario.faults == Faults::All && model.random.random();
+        model.has_owners = scenario.votes.is_none();
         model.refusals = *[0.0, 0.2, 0.6].choose(&mut model.random).expect("three");
         let style = PlanStyle {
             has_transactions: scenario.programs.is_none(),
+            // Voters call only through shims.
+            has_second_backend: scenario.votes.is_none(),
             names_earlier_steps: scenario.programs == Some(ProgramProtocol::First),
         };
         let plan = Plan::generate(&mut model.random, style);
@@ -108,15 +119,20 @@ impl Simulation for ReplicasRun {
             replies: Arc::default(),
             deployments: DeploymentHistory::new(plan),
             history: CheckHistory::default(),
+            announced: (0, 0, false),
             is_flaw_found: false,
         };
+        run.scheduler.yield_when_idle();
         if scenario.votes == Some(Flaw::Response) {
             run.scheduler.favour(FLAWED);
         }
 
         SHIMS.into_iter().for_each(|shim| start_shim(&world, shim));
         scenario.replicas().iter().for_each(|replica| run.restart(*replica));
-        for id in REQUESTS {
+
+        // Most errors need one or two requests, and short runs try more situations in the same time.
+        let most = if scenario.votes.is_some() { 2 } else { REQUESTS.len() };
+        for id in REQUESTS.into_iter().take(run.scheduler.random.random_range(1..=most)) {
             run.scheduler.begin(CLIENT, client(world.clone(), run.replies.clone(), scenario.replicas(), id));
         }
         // Voters must agree even if an operator enters an outcome that some of them have taken as unknown.
@@ -127,12 +143,13 @@ impl Simulation for ReplicasRun {
     }
 
     fn run(&mut self) -> Result<(), String> {
-        let steps = if self.scenario.votes.is_some() { 3 * STEPS } else { STEPS };
-        for _ in 0..steps {
+        let slowness = self.scenario.slowness();
+        let mut events = RunEvents::draw(&mut self.scheduler.random, self.scenario);
+        for _ in 0..STEPS * slowness {
             if self.is_over() {
-                return check_end(self);
+                return self.finish();
             }
-            self.event();
+            events.cause_next(self);
             self.step(self.scenario.faults == Faults::All)?;
         }
 
@@ -140,17 +157,22 @@ impl Simulation for ReplicasRun {
             let model = &mut self.scheduler.world.lock().model;
             (model.has_proxy_errors, model.refusals) = (false, 0.0);
         }
-        for step in 0..STEPS_AFTER {
+        for step in 0..STEPS_AFTER * slowness {
             if self.is_over() {
-                return check_end(self);
+                return self.finish();
             }
             // Voters need a release that a majority has.
             let is_split = step == 0 && self.scenario.votes.is_some();
-            if step % STEPS_PER_ROLLBACK == 0
+            if step % (STEPS_PER_ROLLBACK * slowness) == 0
                 && self.scenario.deployments != DeploymentKind::None
-                && (is_split || self.has_halted_voter() || has_request_aside(&self.scheduler.world.lock()))
+                && (is_split
+                    || self.has_halted_voter()
+                    || !requests_aside(&self.scheduler.world.lock()).is_empty())
             {
                 self.roll_back();
+            }
+            if step % (STEPS_PER_TIMEOUT * slowness) == 0 {
+                self.time_out_clients();
             }
             self.step(false)?;
         }
@@ -182,6 +204,7 @@ fn describe(world: &World) -> String {
 
 impl ReplicasRun {
     fn step(&mut self, has_faults: bool) -> Result<(), String> {
+        self.announce_changes();
         self.scheduler.step(has_faults);
         check(self)?;
         if self.scenario.votes.is_none() {
@@ -200,6 +223,36 @@ impl ReplicasRun {
         Ok(())
     }
 
+    /// Ends a run whose clients have their replies. A voter that is behind gets the time to compare its result.
+    fn finish(&mut self) -> Result<(), String> {
+        if self.scenario.votes.is_some() {
+            for replica in REPLICAS {
+                self.scheduler.stall(replica, 0);
+            }
+            for _ in 0..STEPS_TO_CATCH_UP {
+                self.step(false)?;
+            }
+        }
+        check_end(self)
+    }
+
+    /// Wakes the actors that wait for a change of the keys or of the pool.
+    fn announce_changes(&mut self) {
+        let world = self.scheduler.world.lock();
+        let now = (world.oarlock.revision(), world.oarlock.shard_epoch, world.model.is_moving);
+        if std::mem::replace(&mut self.announced, now) != now {
+            world.model.changes.send_replace(());
+            drop(world);
+            self.scheduler.poll();
+        }
+    }
+
+    /// Makes all clients that wait for a reply send their requests again.
+    pub(super) fn time_out_clients(&mut self) {
+        self.scheduler.world.lock().model.client_timeouts.send_replace(());
+        self.scheduler.poll();
+    }
+
     fn is_over(&self) -> bool {
         !self.scheduler.is_running(CLIENT) && !self.scheduler.world.lock().has_late_effects()
     }
@@ -212,9 +265,20 @@ impl ReplicasRun {
         REPLICAS[..2].iter().any(|replica| self.halted(*replica).is_some())
     }
 
+    /// Suspends an actor, for up to the time that the others need for a request.
+    pub(super) fn stall(&mut self, actor: ActorId) {
+        let steps = self.scheduler.random.random_range(10..80) * self.scenario.slowness();
+        self.scheduler.stall(actor, steps);
+    }
+
     /// Kills a replica if it runs, and starts it with the release that is deployed for it.
     pub(super) fn restart(&mut self, replica: ActorId) {
         self.scheduler.kill(replica);
+        // The successor must cope with writes that the dead process has sent.
+        if self.scheduler.world.lock().has_late_effects() && self.scheduler.random.random() {
+            self.stall(LATE);
+        }
+
         self.deployments.replaced.remove(&replica);
         let world = self.scheduler.world.clone();
         let engine = Arc::new(self.engine(replica));
@@ -235,7 +299,7 @@ impl ReplicasRun {
         let release = world.lock().model.deployed[&replica].clone();
         let versions = release.into_iter().map(|(version, plan)| match programs {
             Some(protocol) => (version, program::handler(world, replica, version, protocol)),
-            None => (version, shop::handler(world, plan, flaw)),
+            None => (version, shop::handler(world, replica, plan, flaw)),
         });
         let copies = match route {
             CallRoute::Repeat | CallRoute::Once | CallRoute::ShimMissing => CopyHandling::Shim,
@@ -244,154 +308,14 @@ impl ReplicasRun {
         };
         ReplicaEngine {
             handlers: BTreeMap::from([("buy".to_owned(), versions.collect())]),
-            backends: BTreeMap::from([("bank".to_owned(), CalledService { copies, waits })]),
+            backends: BTreeMap::from([
+                (BANK.to_owned(), CalledService { copies, waits }),
+                (STOCK.to_owned(), CalledService { copies: CopyHandling::Recognised, waits }),
+            ]),
             is_interleaved,
             is_speculative,
             voter: votes.map(|_| Voter { replica: replica.to_string(), of: REPLICAS.len() }),
             ..new_engine(world, replica, flaw)
-        }
-    }
-
-    fn event(&mut self) {
-        let handle = self.scheduler.world.clone();
-        let random = &mut self.scheduler.random;
-        let replica = *self.scenario.replicas().choose(random).expect("some");
-        // Voters need more steps for a request, so events are rarer.
-        let event = random.random_range(0..if self.scenario.votes.is_some() { 3000 } else { 1000 });
-        match event {
-            0..30 if self.scenario.faults == Faults::PlannedMoves => handle.lock().model.is_moving = true,
-            _ if self.scenario.faults == Faults::PlannedMoves => {}
-            0..10 => {
-                self.scheduler.tell(|| format!("replica {replica} crashes"));
-                self.restart(replica);
-            }
-            10..18 => {
-                let shim = *SHIMS.choose(random).expect("two");
-                self.scheduler.tell(|| format!("shim {shim} crashes"));
-                self.scheduler.kill(shim);
-                start_shim(&handle, shim);
-            }
-            18..26 => {
-                move_key(&mut handle.lock(), replica);
-                self.scheduler.tell(|| format!("replica {replica} owns the key"));
-            }
-            26..30 => handle.lock().model.is_moving = true,
-            30..34 => {
-                // Another writer stores the same state again. Handlers that are running on the state must start again.
-                let mut world = handle.lock();
-                if let Some(value) = world.oarlock.get(&keys().state(KEY)).map(|record| record.value.clone())
-                {
-                    world.oarlock.put(&keys().state(KEY), value);
-                }
-            }
-            34..50 => {
-                let error = random.random_range(-CLOCK_ERROR_MICROS..=CLOCK_ERROR_MICROS);
-                handle.lock().model.clock_errors.insert(replica, error);
-            }
-            50..56 if self.scenario.ends => {
-                let id = *REQUESTS.choose(random).expect("three");
-                self.scheduler.tell(|| format!("an operator ends {id}"));
-                self.scheduler.begin(OPERATOR, operator::end(handle, id));
-            }
-            56..70 if self.scenario.deployments != DeploymentKind::None => self.deploy(),
-            // For a journal of release 0.5.0, a retry is the operator's promise that no step is missing.
-            70..76 if self.scenario.deployments != DeploymentKind::AfterUpgrade => {
-                self.scheduler.begin(OPERATOR, operator::retry(handle));
-            }
-            _ => {}
-        }
-    }
-}
-
-fn move_key(world: &mut World, owner: ActorId) {
-    world.oarlock.shard_epoch += 1;
-    (world.model.owner, world.model.is_moving) = (owner, false);
-}
-
-/// Runs the requests of a key while this replica owns it, and hands the key over when that is planned.
-async fn follow(world: WorldHandle, engine: Arc<ReplicaEngine>, replica: ActorId) {
-    let slot = slot_of(KEY, SLOTS);
-    let mut known = 0;
-    loop {
-        world.effect(EffectKind::Timer, "waits for its turn", |_| ()).await;
-        let look = |world: &mut World| (world.model.owner, world.oarlock.shard_epoch, world.model.is_moving);
-        let Some((owner, epoch, is_moving)) = world.effect(EffectKind::Read, "looks at the pool", look).await
-        else {
-            continue;
-        };
-
-        if epoch != known {
-            known = epoch;
-            engine.lost(slot);
-            if owner == replica {
-                engine.assigned(slot, epoch);
-                engine.adopt(&[slot]).await;
-            }
-        } else if owner == replica && is_moving {
-            engine.close(slot);
-            engine.wait_for_calls(slot).await;
-            let is_released = engine.lost_if_closed(slot);
-
-            let mut world = world.lock();
-            if is_released && world.oarlock.shard_epoch == epoch {
-                move_key(&mut world, REPLICAS[0] + REPLICAS[1] - replica);
-            }
-        }
-    }
-}
-
-/// Announces the voter's versions, and then looks for requests from time to time, and runs all of them.
-async fn run_all(world: WorldHandle, engine: Arc<ReplicaEngine>) {
-    // Until then, the other voters see the announcement of this replica's previous start.
-    world.effect(EffectKind::Timer, "opens a session", |_| ()).await;
-    let (key, versions) = engine.announcement().expect("it votes");
-    world.lock().oarlock.put(&key, versions);
-
-    let slot = slot_of(KEY, SLOTS);
-    engine.assigned(slot, 0);
-    while engine.halted.borrow().is_none() {
-        engine.adopt(&[slot]).await;
-        world.effect(EffectKind::Timer, "waits for requests", |_| ()).await;
-    }
-}
-
-/// Simulates a client: sends a request until there is a reply, sends it again, and acknowledges the reply although late
-/// copies of the request are still on their way.
-async fn client(world: WorldHandle, replies: ClientReplies, replicas: &'static [ActorId], id: &'static str) {
-    let mut count = 0;
-    for attempt in 0.. {
-        let asked =
-            ServiceRequest { handler: "buy".into(), key: KEY.into(), id: id.into(), body: format!("{id:?}") };
-        let (answer, mut answered) = oneshot::channel();
-        let sent = world.effect(EffectKind::Write, "a request arrives", move |world| {
-            let replica = replicas[attempt % replicas.len()];
-            let engine = world.model.engines[&replica].clone();
-            let ask = async move {
-                // The client may not wait any more.
-                drop(answer.send(engine.ask(&asked).await));
-            };
-            world.spawn(replica, ask);
-        });
-        sent.await;
-        for _ in 0..30 {
-            world.effect(EffectKind::Timer, "waits for a reply", |_| ()).await;
-            match answered.try_recv() {
-                Ok(None) => {}
-                Ok(Some(Ok(reply))) => {
-                    replies.lock().expect("one thread").push((id, reply));
-                    count += 1;
-                    break;
-                }
-                // The client's own acknowledgement was executed, but the response was lost.
-                Ok(Some(Err(NoReply::Acknowledged))) if count == 2 => return,
-                Ok(Some(Err(_))) | Err(_) => break,
-            }
-        }
-        if count == 2 {
-            let engine = world.lock().model.engines[&replicas[attempt % replicas.len()]].clone();
-            if engine.acknowledge(KEY, id).await.is_ok() {
-                return;
-            }
         }
     }
 }

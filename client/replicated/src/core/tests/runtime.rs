@@ -2,6 +2,8 @@
 
 use super::bank::BankModel;
 use super::called_service::{self, CallRoute, ShimsModel};
+use super::events::RaceWindow;
+use super::run::KEY;
 use super::shop::{Flaw, Plan};
 use crate::call::CallId;
 use crate::core::ReplicaEngine;
@@ -12,7 +14,9 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use oarlock_client::Error;
 use oarlock_steps::testing::{self, ActorId, EffectKind, SimulatedEnvironment, SimulatedWorld};
-use oarlock_steps::{Environment, KeySnapshot, KeySpan, KeyWrite, KeyWriteReply, micros, time_of_micros};
+use oarlock_steps::{
+    Environment, KeyChange, KeySnapshot, KeySpan, KeyWrite, KeyWriteReply, micros, time_of_micros,
+};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeMap;
@@ -28,6 +32,8 @@ pub(super) type Release = BTreeMap<u32, Plan>;
 
 /// State of the simulation: the replicas of a service, and the service that they call.
 pub(super) struct ReplicasModel {
+    /// True if one replica at a time owns the key, and false if replicas vote.
+    pub(super) has_owners: bool,
     /// Replica that owns the key.
     pub(super) owner: ActorId,
     /// True if the owner is to hand the key over to the other replica.
@@ -42,13 +48,22 @@ pub(super) struct ReplicasModel {
     pub(super) has_proxy_errors: bool,
     /// Probability that a connection is refused.
     pub(super) refusals: f64,
+    /// Record of the journal that a replica has written while it was not the owner.
+    pub(super) deposed_write: Option<String>,
+    /// Narrow window that a replica has entered in the last step.
+    pub(super) window: Option<(RaceWindow, ActorId)>,
     pub(super) reports: Vec<String>,
     pub(super) random: StdRng,
+    /// Signal that keys or the pool have changed.
+    pub(super) changes: watch::Sender<()>,
+    /// Signal that clients give up waiting, and send their requests again.
+    pub(super) client_timeouts: watch::Sender<()>,
 }
 
 impl ReplicasModel {
     pub(super) fn new(seed: u64, owner: ActorId, route: CallRoute) -> Self {
         Self {
+            has_owners: false,
             owner,
             is_moving: false,
             engines: BTreeMap::new(),
@@ -59,15 +74,27 @@ impl ReplicasModel {
             shims: ShimsModel::default(),
             has_proxy_errors: false,
             refusals: 0.0,
+            deposed_write: None,
+            window: None,
             reports: Vec::new(),
             // The scheduler's numbers follow from the seed itself.
             random: StdRng::seed_from_u64(!seed),
+            changes: watch::Sender::default(),
+            client_timeouts: watch::Sender::default(),
         }
     }
 }
 
 pub(super) fn keys() -> ServiceKeys {
     ServiceKeys::new("/s")
+}
+
+/// Waits until a condition on the keys or the pool holds. Unlike polling, that takes no steps of the run.
+pub(super) async fn wait_until(world: &WorldHandle, condition: impl Fn(&World) -> bool) {
+    let mut changes = world.lock().model.changes.subscribe();
+    while !condition(&world.lock()) {
+        changes.changed().await.expect("the world has the sender");
+    }
 }
 
 /// Runtime and environment of one replica.
@@ -113,12 +140,36 @@ impl Environment for SimulatedRuntime {
     }
 
     async fn read(&self, spans: Vec<KeySpan>) -> Result<KeySnapshot, Error> {
-        self.oarlock.read(spans).await
+        let is_state = spans == [KeySpan::one(keys().state(KEY))];
+        let seen = self.oarlock.read(spans).await?;
+        if is_state {
+            self.world.lock().model.window = Some((RaceWindow::StateRead, self.replica));
+        }
+        Ok(seen)
     }
 
     async fn write(&self, write: KeyWrite) -> Result<KeyWriteReply, Error> {
-        self.oarlock.write(write).await
+        let replica = self.replica;
+        let execute = move |world: &mut World| {
+            let reply = world.oarlock.write(&write, 0)?;
+            if reply.is_done() && world.model.has_owners && world.model.owner != replica {
+                world.model.deposed_write = world.model.deposed_write.take().or(journal_record(&write));
+            }
+            Ok(reply)
+        };
+        let written = self.world.effect(EffectKind::Write, "writes keys", execute).await;
+        written.unwrap_or_else(|| Err(Error::Unknown { message: "lost".to_owned() }))
     }
+}
+
+/// Returns the key of an attempt or an outcome that a transaction writes.
+fn journal_record(write: &KeyWrite) -> Option<String> {
+    write.then.iter().find_map(|change| match change {
+        KeyChange::Put(key, _) if key.starts_with("/s/attempts/") || key.starts_with("/s/calls/") => {
+            Some(key.clone())
+        }
+        _ => None,
+    })
 }
 
 #[async_trait]
@@ -151,8 +202,11 @@ impl ReplicaRuntime for SimulatedRuntime {
         }
     }
 
-    fn acknowledge(&self, _: &str, call: CallId) {
-        self.world.send("acknowledges a call", move |world| called_service::acknowledge(world, call));
+    fn acknowledge(&self, backend: &str, call: CallId) {
+        let route = CallRoute::of(&self.world.lock(), backend);
+        if matches!(route, CallRoute::Once | CallRoute::Repeat) {
+            self.world.send("acknowledges a call", move |world| called_service::acknowledge(world, call));
+        }
     }
 
     fn spawn(&self, work: BoxFuture<'static, ()>) {

@@ -5,18 +5,23 @@
 //! whatever its step's number is. The body of a step shows what it depends on.
 
 use super::bank;
+use super::events::RaceWindow;
 use super::runtime::WorldHandle;
 use crate::context::Ctx;
 use crate::core::run::HandlerFunction;
 use crate::failed::Failed;
 use crate::message::Request;
+use oarlock_steps::testing::ActorId;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-const EFFECTS: [&str; 5] = ["pay", "ship", "check", "mail", "book"];
+pub(super) const EFFECTS: [&str; 5] = ["pay", "ship", "check", "mail", "book"];
+pub(super) const BANK: &str = "bank";
+/// Second backend, which recognises copies itself. A shim before the bank cannot notice that a step has gone there.
+pub(super) const STOCK: &str = "stock";
 /// Status of an order that ends with an early error.
 pub(super) const SOLD_OUT: u16 = 404;
 
@@ -31,6 +36,7 @@ pub(super) struct Plan {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PlanStyle {
     pub(super) has_transactions: bool,
+    pub(super) has_second_backend: bool,
     /// True if each step names the earlier ones, so that a change of any of them shows in the last one.
     pub(super) names_earlier_steps: bool,
 }
@@ -43,13 +49,12 @@ enum Instruction {
     Branch,
     /// Ends every other order with an error, depending on the last answer.
     Fail,
-    /// Changes the state.
-    Note,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StepKind {
-    Call,
+    /// Call to this backend.
+    Call(&'static str),
     Transaction,
 }
 
@@ -84,8 +89,6 @@ pub(super) enum BankAnswer {
 pub(super) struct PlanCourse {
     /// Steps for which an answer was used.
     pub(super) made: Vec<PlannedStep>,
-    /// Number of changes of the state.
-    notes: u32,
     pub(super) next: NextAction,
 }
 
@@ -114,7 +117,7 @@ impl Plan {
         for _ in 0..random.random_range(1..=3) {
             plan.insert_step(random);
         }
-        for _ in 0..random.random_range(0..=2) {
+        for _ in 0..random.random_range(0..=1) {
             plan.insert_logic(random);
         }
         plan
@@ -125,41 +128,57 @@ impl Plan {
         let mut plan = self.clone();
         let length = plan.instructions.len();
         let at = random.random_range(0..length);
-        match (random.random_range(0..6), &mut plan.instructions[at]) {
-            (0, _) if length > 1 => drop(plan.instructions.remove(at)),
+        match (random.random_range(0..8), &mut plan.instructions[at]) {
+            (0 | 4, _) if length > 1 => drop(plan.instructions.remove(at)),
             (1, _) => plan.instructions.swap(at, random.random_range(0..length)),
             (2, Instruction::Step { variant, .. }) => *variant += 1,
             (3, _) => plan.insert_logic(random),
+            (5, _) => plan.instructions.insert(at / 2, Instruction::Fail),
             _ => plan.insert_step(random),
         }
         plan
     }
 
+    /// Returns this plan with a further step at its end, so that it fits all journals of this one.
+    pub(super) fn extended(&self, random: &mut StdRng) -> Self {
+        let mut plan = self.clone();
+        plan.instructions.extend(self.new_step(random));
+        plan
+    }
+
     fn insert_step(&mut self, random: &mut StdRng) {
+        let Some(step) = self.new_step(random) else { return };
+        let at = random.random_range(0..=self.instructions.len());
+        self.instructions.insert(at, step);
+    }
+
+    /// Returns a step with an effect that the plan does not have, if there is one.
+    fn new_step(&self, random: &mut StdRng) -> Option<Instruction> {
         let is_used = |name: &str| {
             self.instructions
                 .iter()
                 .any(|used| matches!(used, Instruction::Step { effect, .. } if *effect == name))
         };
         let unused: Vec<&'static str> = EFFECTS.into_iter().filter(|name| !is_used(name)).collect();
-        let Some(&effect) = unused.choose(random) else { return };
+        let effect = *unused.choose(random)?;
 
-        let is_transaction = self.style.has_transactions && random.random_bool(0.25);
-        let kind = if is_transaction { StepKind::Transaction } else { StepKind::Call };
-        let at = random.random_range(0..=self.instructions.len());
-        self.instructions.insert(at, Instruction::Step { effect, kind, variant: 0 });
+        let kind = match random.random_range(0..5) {
+            0 if self.style.has_transactions => StepKind::Transaction,
+            1 if self.style.has_second_backend => StepKind::Call(STOCK),
+            _ => StepKind::Call(BANK),
+        };
+        Some(Instruction::Step { effect, kind, variant: 0 })
     }
 
     fn insert_logic(&mut self, random: &mut StdRng) {
-        let logic =
-            *[Instruction::Branch, Instruction::Fail, Instruction::Note].choose(random).expect("three");
+        let logic = *[Instruction::Branch, Instruction::Fail].choose(random).expect("two");
         let at = random.random_range(0..=self.instructions.len());
         self.instructions.insert(at, logic);
     }
 
     /// Follows the plan as far as the order's answers lead.
     pub(super) fn follow(&self, order: &Order) -> PlanCourse {
-        let mut course = PlanCourse { made: Vec::new(), notes: 0, next: NextAction::Reply };
+        let mut course = PlanCourse { made: Vec::new(), next: NextAction::Reply };
         let mut last = None;
         let mut instructions = self.instructions.iter();
         while let Some(instruction) = instructions.next() {
@@ -169,12 +188,11 @@ impl Plan {
                 Instruction::Branch if is_odd => drop(instructions.next()),
                 Instruction::Fail if is_odd => return PlanCourse { next: NextAction::Fail, ..course },
                 Instruction::Branch | Instruction::Fail => {}
-                Instruction::Note => course.notes += 1,
                 Instruction::Step { effect, kind, variant } => {
                     let named = course.made.iter().filter(|_| self.style.names_earlier_steps);
                     let earlier: Vec<&str> = named.flat_map(|step| [step.effect, &step.body]).collect();
                     let body = match kind {
-                        StepKind::Call => {
+                        StepKind::Call(_) => {
                             let earlier = crate::records::asked("", &earlier.join(" "));
                             format!("{} {} {variant} {last:?} {}", order.number, order.luck, &earlier[..8])
                         }
@@ -203,12 +221,21 @@ impl BankAnswer {
     }
 }
 
+/// Returns the name in the state under which a handler in Rust notes the effect that it is about to have in a step.
+pub(super) fn reservation(request: &str, step: usize) -> String {
+    format!("{request}{step}")
+}
+
 /// Returns a handler in Rust that follows a plan.
-pub(super) fn handler(world: &WorldHandle, plan: Plan, flaw: Flaw) -> HandlerFunction {
+pub(super) fn handler(world: &WorldHandle, replica: ActorId, plan: Plan, flaw: Flaw) -> HandlerFunction {
     let (world, plan) = (world.clone(), Arc::new(plan));
     Arc::new(move |ctx: Ctx, _| {
         let (world, plan) = (world.clone(), plan.clone());
-        Box::pin(async move { run_order(&world, &plan, flaw, &ctx).await })
+        Box::pin(async move {
+            let result = run_order(&world, &plan, flaw, &ctx).await;
+            world.lock().model.window = Some((RaceWindow::HandlerReturned, replica));
+            result
+        })
     })
 }
 
@@ -217,10 +244,13 @@ async fn run_order(world: &WorldHandle, plan: &Plan, flaw: Flaw, ctx: &Ctx) -> R
     let luck = ctx.random() % 1000 + if flaw == Flaw::Call { 1000 } else { 0 };
     let mut order = Order { number, luck, answers: Vec::new() };
 
+    // Two versions may make the same steps, and still leave different states.
+    ctx.state().set("plan", &plan.instructions.len());
+
     loop {
-        let PlanCourse { notes, next, .. } = plan.follow(&order);
-        if notes > 0 {
-            ctx.state().set("notes", &notes);
+        let next = plan.follow(&order).next;
+        if let NextAction::Step(step) = &next {
+            ctx.state().set(&reservation(ctx.request_id(), order.answers.len()), &step.effect);
         }
         let answer = match next {
             NextAction::Reply => break,
@@ -228,9 +258,9 @@ async fn run_order(world: &WorldHandle, plan: &Plan, flaw: Flaw, ctx: &Ctx) -> R
             NextAction::Step(PlannedStep { effect, kind: StepKind::Transaction, .. }) => {
                 BankAnswer::Done(bank::transact(world, ctx, effect).await?)
             }
-            NextAction::Step(PlannedStep { effect, kind: StepKind::Call, body }) => {
+            NextAction::Step(PlannedStep { effect, kind: StepKind::Call(backend), body }) => {
                 let request = Request::new(http::Method::POST, format!("/{effect}")).body(body);
-                let response = ctx.call("bank", request).await;
+                let response = ctx.call(backend, request).await;
                 response
                     .map_or(BankAnswer::Unknown, |said| BankAnswer::of_response(said.status, &said.text()))
             }
