@@ -94,6 +94,9 @@ pub(crate) enum ReplicaRule {
     /// An operator ends only requests that are open, and answers only calls that have no answer. Otherwise clients and
     /// handlers could get two different responses.
     OperatorLooks,
+    /// A call that has an outcome is not listed as unknown again. Otherwise an operator could enter its outcome a second
+    /// time, and the request's next call would get it.
+    SettledIsNotListed,
 }
 
 oarlock_steps::switchable!(ReplicaRule);

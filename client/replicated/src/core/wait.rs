@@ -4,6 +4,7 @@
 //! lasted for some time, and is updated rarely.
 
 use super::job::WaitState;
+use super::rules::ReplicaRule;
 use super::run::{HandlerRun, RunStop};
 use crate::message::shortened_to;
 use crate::records::{self, AttemptRecord, CallRecord, StepAnswer, UnknownStep, WaitRecord};
@@ -117,6 +118,14 @@ impl HandlerRun {
 
         let mut when = vec![self.is_open()];
         when.extend(condition);
+
+        // An operator may have entered the outcome since this run has looked for it.
+        if let Some(unknown) = &record.unknown
+            && ReplicaRule::SettledIsNotListed.holds()
+        {
+            when.push(KeyCondition::Absent(engine.keys.call(&self.id(unknown.step))));
+        }
+
         // A late write must not list a call as unknown that an operator has let the replica send again.
         if let Some(unknown) = record.unknown.as_ref().filter(|unknown| !unknown.has_shim) {
             let attempt = engine.keys.attempt(&self.id(unknown.step));

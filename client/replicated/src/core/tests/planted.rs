@@ -235,6 +235,13 @@ fn caught_an_operator_who_ends_a_completed_request() {
 
 #[test]
 #[ignore = "takes long"]
+fn caught_listing_a_settled_call_again() {
+    let scenario = Scenario { ends: true, waits: true, seed_offset: 3_000_075, ..PLAIN };
+    caught(&[ReplicaRule::SettledIsNotListed], scenario, "untrue");
+}
+
+#[test]
+#[ignore = "takes long"]
 fn caught_removing_replies_by_the_wall_clock() {
     assert_caught::<SweepRun, _>(SEEDS_MAX, &[ReplicaRule::MonotonicTime], (), "early");
 }
