@@ -205,7 +205,7 @@ pub(crate) fn is_marked(headers: &HeaderMap) -> bool {
 
 /// Describes the error if a response comes from a proxy before the shim, such as a load balancer. The shim may be down,
 /// or may have forwarded the call.
-fn proxy_error(answer: &http::Response<bytes::Bytes>) -> Option<String> {
+pub(crate) fn proxy_error<B>(answer: &http::Response<B>) -> Option<String> {
     let status = answer.status().as_u16();
     let is_from_proxy = (502..=504).contains(&status) && !is_marked(answer.headers());
     (is_from_proxy && ReplicaRule::ProxyIsNotShim.holds())
@@ -223,7 +223,8 @@ pub(crate) fn from_shim(answer: http::Response<bytes::Bytes>) -> SendOutcome {
     }
     let Some(word) = answer.headers().get(SHIM).map(HeaderValue::as_bytes) else { return answered(answer) };
     let said = serde_json::from_slice(answer.body()).map(|ErrorBody { error }| error);
-    let said = said.unwrap_or_else(|_| String::from_utf8_lossy(answer.body()).into_owned());
+    // Any other body is the backend's, and may be a whole web page.
+    let said = said.unwrap_or_else(|_| format!("status {} from behind the shim", answer.status().as_u16()));
     match (word, answer.status()) {
         (b"unknown", _) => SendOutcome::Unknown(said),
         (b"refused", StatusCode::CONFLICT) => SendOutcome::Differs(said),
@@ -238,11 +239,11 @@ pub(crate) fn from_shim(answer: http::Response<bytes::Bytes>) -> SendOutcome {
 
 fn answered(answer: http::Response<bytes::Bytes>) -> SendOutcome {
     let (head, body) = answer.into_parts();
-    SendOutcome::Answered(Response::new(head.status.as_u16(), headers(&head.headers), body))
+    SendOutcome::Answered(Response::new(head.status.as_u16(), header_texts(&head.headers), body))
 }
 
 /// Converts header values to text. In a value that is not UTF-8, each byte becomes a character, as in Latin-1.
-fn headers(headers: &HeaderMap) -> Vec<(String, String)> {
+pub(crate) fn header_texts(headers: &HeaderMap) -> Vec<(String, String)> {
     let text = |value: &HeaderValue| match std::str::from_utf8(value.as_bytes()) {
         Ok(text) => text.to_owned(),
         Err(_) => value.as_bytes().iter().copied().map(char::from).collect(),
@@ -280,9 +281,12 @@ mod tests {
         assert_eq!(shim("unknown", 502, r#"{"error": "it died"}"#), SendOutcome::Unknown("it died".into()));
         assert_eq!(shim("refused", 409, r#"{"error": "other"}"#), SendOutcome::Differs("other".into()));
         assert_eq!(shim("refused", 412, r#"{"error": "old"}"#), SendOutcome::Late("old".into()));
-        assert_eq!(shim("again", 503, "no JSON"), SendOutcome::Broken("no JSON".into()));
+        assert_eq!(
+            shim("again", 502, "<html>"),
+            SendOutcome::Broken("status 502 from behind the shim".into())
+        );
         assert!(
-            matches!(shim("refused", 400, "votes"), SendOutcome::Misconfigured(why) if why.contains("votes"))
+            matches!(shim("refused", 400, r#"{"error": "votes"}"#), SendOutcome::Misconfigured(why) if why.contains("votes"))
         );
         let own = http::Response::builder().status(502).header(SHIM_VERSION, "1").body("down".into());
         let own = from_shim(own.expect("an answer"));
@@ -327,6 +331,6 @@ mod tests {
         let mut all = HeaderMap::new();
         all.append("a", HeaderValue::from_bytes("Zürich".as_bytes()).expect("a value"));
         all.append("a", HeaderValue::from_bytes(b"Z\xfcrich").expect("a value"));
-        assert_eq!(headers(&all), [("a".into(), "Zürich".into()), ("a".into(), "Zürich".into())]);
+        assert_eq!(header_texts(&all), [("a".into(), "Zürich".into()), ("a".into(), "Zürich".into())]);
     }
 }

@@ -78,7 +78,11 @@ async fn run(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ErrorResponse> {
-    let asked = door.check(handler, key, &headers, &body)?;
+    let asked = check(handler, key, &headers, &body)?;
+    if !door.engine.handlers.contains_key(&asked.handler) {
+        return door.answer_without_handler(&asked).await;
+    }
+
     let is_passed_on = headers.contains_key(PASSED_ON);
     let end = Instant::now() + door.patience;
     match timeout_at(end, door.ask(&asked, is_passed_on)).await {
@@ -93,20 +97,8 @@ async fn look(
     headers: HeaderMap,
 ) -> Result<Response, ErrorResponse> {
     let id = id(&headers)?;
-    match door.engine.find_request(&key, &id).await.map_err(away)? {
-        RequestLookup::Replied(record) => {
-            record.reply.map(reply).ok_or_else(|| no_reply(NoReply::Acknowledged))
-        }
-        RequestLookup::Open(job) => Err(match job.record.aside {
-            Some(aside) => no_reply(NoReply::Aside(aside)),
-            None => running(&id, door.engine.waits_for(&key, &id).await.ok().flatten()),
-        }),
-        RequestLookup::Nothing => {
-            let why =
-                format!("there is no request {id:?} of this key, or it was answered more than a day ago");
-            Err(ErrorResponse(StatusCode::NOT_FOUND, why))
-        }
-    }
+    let found = door.engine.find_request(&key, &id).await.map_err(away)?;
+    door.describe(&key, &id, found).await
 }
 
 async fn acknowledge(
@@ -124,34 +116,67 @@ async fn acknowledge(
     }
 }
 
+/// Refuses requests that no handler could parse, before anything is stored.
+fn check(
+    handler: String,
+    key: String,
+    headers: &HeaderMap,
+    body: &Bytes,
+) -> Result<ServiceRequest, ErrorResponse> {
+    let bad = |why| ErrorResponse(StatusCode::BAD_REQUEST, why);
+    let id = id(headers)?;
+    if key.len() > KEY_BYTES_MAX {
+        return Err(bad(format!("the key has {} bytes, and {KEY_BYTES_MAX} is the limit", key.len())));
+    }
+    let text = std::str::from_utf8(body).map_err(|error| {
+        let at = error.valid_up_to() + 1;
+        bad(format!("the body is not in UTF-8, as JSON must be: byte {at} belongs to another encoding"))
+    })?;
+    // Some editors and Windows programs put a byte order mark at the beginning of a text.
+    let text = text.trim_start_matches('\u{feff}');
+    let body = if text.is_empty() { "null" } else { text };
+    sorted(body).map_err(|why| bad(format!("the body is no JSON: {why}")))?;
+    Ok(ServiceRequest { handler, key, id, body: body.to_owned() })
+}
+
 impl ServiceDoor {
-    /// Refuses requests that no handler could parse, before anything is stored.
-    fn check(
-        &self,
-        handler: String,
-        key: String,
-        headers: &HeaderMap,
-        body: &Bytes,
-    ) -> Result<ServiceRequest, ErrorResponse> {
-        let bad = |why| ErrorResponse(StatusCode::BAD_REQUEST, why);
-        let id = id(headers)?;
-        if !self.engine.handlers.contains_key(&handler) {
-            let known = self.engine.handlers.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-            let why = format!("there is no handler {handler:?}; there is {known}");
-            return Err(ErrorResponse(StatusCode::NOT_FOUND, why));
+    /// Tells a client what has become of its request.
+    async fn describe(&self, key: &str, id: &str, found: RequestLookup) -> Result<Response, ErrorResponse> {
+        match found {
+            RequestLookup::Replied(record) => {
+                record.reply.map(reply).ok_or_else(|| no_reply(NoReply::Acknowledged))
+            }
+            RequestLookup::Open(job) => Err(match job.record.aside {
+                Some(aside) => no_reply(NoReply::Aside(aside)),
+                None => running(id, self.engine.waits_for(key, id).await.ok().flatten()),
+            }),
+            RequestLookup::Nothing => {
+                let why =
+                    format!("there is no request {id:?} of this key, or it was answered more than a day ago");
+                Err(ErrorResponse(StatusCode::NOT_FOUND, why))
+            }
         }
-        if key.len() > KEY_BYTES_MAX {
-            return Err(bad(format!("the key has {} bytes, and {KEY_BYTES_MAX} is the limit", key.len())));
+    }
+
+    /// Answers a request to a handler that this replica lacks. The request may have been stored, and have made calls,
+    /// before the handler was removed. Status 404 would tell its client that nothing has happened.
+    async fn answer_without_handler(&self, asked: &ServiceRequest) -> Result<Response, ErrorResponse> {
+        let ServiceRequest { handler, key, id, body } = asked;
+        let found = self.engine.find_request(key, id).await.map_err(away)?;
+        let is_stored = match &found {
+            RequestLookup::Replied(record) => record.is_for(handler, body),
+            RequestLookup::Open(job) => job.record.is(handler, body),
+            RequestLookup::Nothing => false,
+        };
+        if is_stored {
+            return self.describe(key, id, found).await;
         }
-        let text = std::str::from_utf8(body).map_err(|error| {
-            let at = error.valid_up_to() + 1;
-            bad(format!("the body is not in UTF-8, as JSON must be: byte {at} belongs to another encoding"))
-        })?;
-        // Some editors and Windows programs put a byte order mark at the beginning of a text.
-        let text = text.trim_start_matches('\u{feff}');
-        let body = if text.is_empty() { "null" } else { text };
-        sorted(body).map_err(|why| bad(format!("the body is no JSON: {why}")))?;
-        Ok(ServiceRequest { handler, key, id, body: body.to_owned() })
+
+        let known = self.engine.handlers.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+        Err(ErrorResponse(
+            StatusCode::NOT_FOUND,
+            format!("there is no handler {handler:?}; there is {known}"),
+        ))
     }
 
     /// Gets the reply from the key's owner, which is this replica or another one.

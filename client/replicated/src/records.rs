@@ -83,15 +83,49 @@ pub struct HandlerMismatch {
     pub version: u32,
 }
 
+impl HandlerMismatch {
+    /// Beginning of `handler` if the replica lacks the request's handler.
+    const REMOVED: &str = "there is no handler ";
+    /// Value of `handler` if the journal may lack the step, so that nothing can be compared.
+    const UNRECORDED: &str = "perhaps something else";
+
+    /// Creates the mismatch of a request whose handler the replica does not have.
+    pub(crate) fn removed_handler(name: &str) -> Self {
+        let journal = format!("a request to {name:?}");
+        Self { step: 0, journal, handler: format!("{}{name:?} any more", Self::REMOVED), version: 0 }
+    }
+
+    /// Creates the mismatch of a request that a release before 0.6 has run with another version than the replica has.
+    pub(crate) fn unrecorded_step(step: u32, begun_by: u32, version: u32) -> Self {
+        let journal = format!("version {begun_by} may have begun step {step} without recording it");
+        Self { step, journal, handler: Self::UNRECORDED.to_owned(), version }
+    }
+}
+
 impl Display for HandlerMismatch {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Self { step, journal, handler, version } = self;
-        write!(
-            f,
-            "in step {step} its journal has \"{journal}\", but version {version} of the handler does \"{handler}\". \
-             Deploy a version that matches its journal: it continues at the replica's next start, or after `oarlock \
-             work retry`"
-        )
+        let retry = "it continues at the replica's next start, or after `oarlock work retry`";
+        if handler.starts_with(Self::REMOVED) {
+            return write!(f, "{handler}. Deploy that handler again: {retry}");
+        }
+        if handler == Self::UNRECORDED {
+            return write!(
+                f,
+                "it began under Oarlock 0.5 or earlier, where {journal}, and this replica has version {version}. Deploy \
+                 the version that began it. `oarlock work retry` allows a higher one: first check that the request's \
+                 next call was not made, or has not changed, or it may be made twice"
+            );
+        }
+
+        write!(f, "in step {step} its journal has \"{journal}\", but version {version} of the handler ")?;
+        if journal == handler {
+            // The hash covers more than the description. Headers are never shown, because they may hold secrets.
+            write!(f, "makes this call with a different header, or differs in a later part of the body")?;
+        } else {
+            write!(f, "does \"{handler}\"")?;
+        }
+        write!(f, ". Deploy a version that matches its journal: {retry}")
     }
 }
 
@@ -329,6 +363,22 @@ pub(crate) fn read<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_kind_of_mismatch_has_its_own_explanation() {
+        let call = "bank: POST /pay".to_owned();
+        let same = HandlerMismatch { step: 0, journal: call.clone(), handler: call, version: 1 }.to_string();
+        assert!(same.contains("different header") && same.matches("/pay").count() == 1, "{same}");
+
+        let removed = HandlerMismatch::removed_handler("buy").to_string();
+        assert!(
+            removed.starts_with("there is no handler \"buy\"") && !removed.contains("version"),
+            "{removed}"
+        );
+
+        let unrecorded = HandlerMismatch::unrecorded_step(0, 1, 2).to_string();
+        assert!(unrecorded.contains("first check") && !unrecorded.contains("perhaps"), "{unrecorded}");
+    }
 
     #[test]
     fn records_of_other_releases_can_be_read() {

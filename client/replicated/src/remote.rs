@@ -18,8 +18,8 @@
 //!
 //! * Each request has the header `Oarlock-Protocol: 2`. The program may then add `made` to its answer: the calls for
 //!   which it has used responses.
-//! * A program that does not is asked for its previous step again. This misses a change of a still earlier step, and
-//!   two versions that answer in turn.
+//! * A program that does not is asked again for its first 16 steps, and for its previous one. This misses a change of
+//!   another step, and two versions that answer in turn.
 //!
 //! If the program does not confirm a call, the handler runs again from its beginning. The engine compares that replay
 //! with the journal, as for any handler, and sets the request aside if they differ.
@@ -32,17 +32,20 @@ use crate::core::runtime::SendOutcome;
 use crate::failed::{Failed, Result};
 use crate::json_text::{JsonText, rounded, sorted, with_numbers};
 use crate::message::{Request, Response, ResponseBody, shortened};
+use crate::process_runtime::ReportListener;
 use crate::records::{BODY_BYTES_MAX, StateValues};
 use async_trait::async_trait;
 use axum::body::Body;
 use bytes::Bytes;
+use futures::future::try_join_all;
 use http::{Method, StatusCode, header};
 use oarlock_client::milliseconds::to_unix_ms;
 use oarlock_tls::Tls;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 /// Number of bits of a random number that every language can read exactly.
@@ -51,13 +54,17 @@ const RANDOM_BITS: u32 = 53;
 const ANSWER_BYTES_MAX: usize = 16 * BODY_BYTES_MAX;
 /// Header that tells a program that it may send `made`. Releases before 0.6 refuse that field.
 const PROTOCOL: (&str, &str) = ("oarlock-protocol", "2");
+/// Number of first steps that a program without `made` must confirm, besides its previous step.
+const CONFIRMED_STEPS_MAX: usize = 16;
+/// Maximum number of concurrent questions for one request. Python's `HTTPServer` queues only five connections.
+const QUESTIONS_MAX: usize = 4;
 
 /// Rule of the protocol. Each has a test that leaves the rule out and must then find an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProgramRule {
     /// The calls in `made` are compared with those that were made.
     CompareMade,
-    /// A program that sends no `made` is asked for its previous step again.
+    /// A program that sends no `made` is asked for earlier steps again.
     AskAgain,
 }
 
@@ -73,6 +80,9 @@ pub(crate) trait ProgramEndpoint: Send + Sync {
     fn name(&self) -> String {
         "the program".to_owned()
     }
+
+    /// Tells the operator that the program sends no `made`.
+    fn warn_without_made(&self) {}
 }
 
 /// Address of a handler's program, and the timeout for its responses.
@@ -87,6 +97,8 @@ pub(crate) struct RemoteProgram {
 struct HttpProgram {
     settings: RemoteProgram,
     caller: HttpCaller,
+    report: ReportListener,
+    warning: Once,
 }
 
 /// Reason why a program has returned no next step.
@@ -120,8 +132,8 @@ struct CallHistory {
     /// Backend and request of each call.
     calls: Vec<(String, Request)>,
     responses: Vec<ProgramCallResult>,
-    /// Index of the first call that the program has asked for in its previous answer.
-    previous: usize,
+    /// Indexes of the calls that the program has asked for, for each of its answers.
+    steps: Vec<Range<usize>>,
 }
 
 /// Result of a call. Its field names show which variant it is.
@@ -188,10 +200,12 @@ where
     T::deserialize(from).map(Some)
 }
 
-/// Creates a handler that asks a program over HTTP for each step.
-pub(crate) fn handler(name: String, settings: RemoteProgram) -> HandlerFunction {
-    let caller = HttpCaller::new(&settings.tls, false);
-    handler_with(name, Arc::new(HttpProgram { settings, caller }))
+impl RemoteProgram {
+    /// Creates the endpoint that asks this program over HTTP.
+    pub(crate) fn connect(self, report: ReportListener) -> Arc<dyn ProgramEndpoint> {
+        let caller = HttpCaller::new(&self.tls, false);
+        Arc::new(HttpProgram { settings: self, caller, report, warning: Once::new() })
+    }
 }
 
 /// Creates a handler that asks a program for each step.
@@ -220,7 +234,7 @@ async fn run(name: &str, program: &dyn ProgramEndpoint, ctx: &Ctx, body: &str) -
     loop {
         match next_step(program, first_question, &history).await? {
             ProgramResponse { calls: Some(calls), .. } => {
-                history.previous = history.calls.len();
+                history.steps.push(history.calls.len()..history.calls.len() + calls.len());
                 for call in calls {
                     // An invalid call is a mistake in the program, which can be corrected.
                     let request = call.request().map_err(Failed::again)?;
@@ -248,18 +262,17 @@ async fn next_step(
     first_question: ProgramRequest<'_>,
     history: &CallHistory,
 ) -> Result<ProgramResponse> {
-    let CallHistory { calls, responses, previous } = history;
+    let CallHistory { calls, responses, .. } = history;
     assert_eq!(calls.len(), responses.len(), "the program is asked only when every call has its result");
     let mut next = ask(program, ProgramRequest { responses, ..first_question }).await?;
 
     let difference = match next.made.take() {
         Some(made) if ProgramRule::CompareMade.holds() => first_difference(calls, &made),
-        // This question comes second. If the program is replaced at any time before the answer above, then the new
+        // These questions come second. If the program is replaced at any time before the answer above, then the new
         // program answers here, too.
         None if !calls.is_empty() && ProgramRule::AskAgain.holds() => {
-            let question = ProgramRequest { responses: &responses[..*previous], ..first_question };
-            let repeated = ask(program, question).await?.calls.unwrap_or_default();
-            first_difference(&calls[*previous..], &repeated).map(|index| previous + index)
+            program.warn_without_made();
+            ask_again(program, first_question, history).await?
         }
         Some(_) | None => None,
     };
@@ -272,6 +285,34 @@ async fn next_step(
             program.name()
         ))),
     }
+}
+
+/// Asks a program again for earlier steps. Returns the index of the first call that it does not confirm.
+async fn ask_again(
+    program: &dyn ProgramEndpoint,
+    first_question: ProgramRequest<'_>,
+    history: &CallHistory,
+) -> Result<Option<usize>> {
+    let Some((previous, earlier)) = history.steps.split_last() else { return Ok(None) };
+    let mut steps: Vec<&Range<usize>> = earlier.iter().take(CONFIRMED_STEPS_MAX).collect();
+    steps.push(previous);
+
+    for batch in steps.chunks(QUESTIONS_MAX) {
+        let mut questions = Vec::new();
+        for step in batch {
+            let responses = &history.responses[..step.start];
+            questions.push(ask(program, ProgramRequest { responses, ..first_question }));
+        }
+        let answers = try_join_all(questions).await?;
+
+        for (step, answer) in batch.iter().zip(answers) {
+            let made = &history.calls[step.start..step.end];
+            if let Some(index) = first_difference(made, &answer.calls.unwrap_or_default()) {
+                return Ok(Some(step.start + index));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the first index at which the calls that a program names differ from those that were made.
@@ -333,6 +374,16 @@ impl ProgramEndpoint for HttpProgram {
 
     fn name(&self) -> String {
         format!("the program at {}", shown(&self.settings.url))
+    }
+
+    fn warn_without_made(&self) {
+        self.warning.call_once(|| {
+            (self.report)(&format!(
+                "{} answers without `made`, so a deployment can make it repeat a call, such as a payment. Send `made`, \
+                 as the guide to durable execution shows",
+                self.name()
+            ));
+        });
     }
 }
 
@@ -439,7 +490,7 @@ mod tests {
         let history = CallHistory {
             calls: ["/check", "/pay"].map(|path| ("bank".to_owned(), Request::get(path))).into(),
             responses: [(); 2].map(|()| Ok(Response::default()).into()).into(),
-            previous: 1,
+            steps: vec![0..1, 1..2],
         };
         let question = ProgramRequest {
             handler: "buy",
@@ -462,8 +513,8 @@ mod tests {
             assert!(goes_on(&["/check", "/pay", "/ship"], sends_made), "a later step may change");
             assert!(!goes_on(&["/check", "/reserve", "/pay"], sends_made), "it would pay again");
             assert!(!goes_on(&["/check"], sends_made), "its reply would ignore the payment");
+            assert!(!goes_on(&["/other", "/pay", "/check"], sends_made), "it would repeat its first call");
         }
-        assert!(!goes_on(&["/other", "/pay"], true), "`made` also shows a change of an earlier step");
     }
 
     #[test]

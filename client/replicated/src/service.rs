@@ -14,7 +14,8 @@
 //!   keys run concurrently.
 //! * A call, a reply or a database commit is sent only after the log contains everything that it depends on.
 //! * Each step is recorded before it begins, and its outcome before the handler gets it. So a deployment never repeats a
-//!   step, and never ends a request without one that was made.
+//!   step, and never ends a request without one that was made. For a [program](Service::program), that holds only if it
+//!   sends `made`.
 //!
 //! # Failure model
 //! * Handlers may run more than once, so they must do the same each time; see [`Ctx`].
@@ -326,10 +327,15 @@ impl Service {
     }
 
     fn add_programs(&mut self) {
+        // Handlers at one URL share the connection, which warns only once about their program.
+        let mut endpoints = BTreeMap::new();
         for (name, version, url) in std::mem::take(&mut self.programs) {
-            let program =
-                RemoteProgram { url, patience: self.programs_patience, tls: self.programs_tls.clone() };
-            let work = remote::handler(name.clone(), program);
+            let endpoint = endpoints.entry(url.clone()).or_insert_with(|| {
+                let program =
+                    RemoteProgram { url, patience: self.programs_patience, tls: self.programs_tls.clone() };
+                program.connect(self.report.clone())
+            });
+            let work = remote::handler_with(name.clone(), endpoint.clone());
             self.handlers.entry(name).or_default().insert(version, work);
         }
     }

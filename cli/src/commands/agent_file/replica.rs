@@ -189,7 +189,7 @@ impl ReplicaOf {
             let number = version.parse::<u32>().ok().filter(|number| *number < self.version);
             let number = number.ok_or_else(|| {
                 format!(
-                    "earlier_programs has versions below {}, which is the current one, not {version:?}",
+                    "earlier_programs must name versions below {}, which is the current one, not {version:?}",
                     self.version
                 )
             })?;

@@ -3,7 +3,7 @@
 use crate::args::{CallOutcomeArgs, CommonArgs, ShimSettleArgs};
 use crate::error::CommandError;
 use crate::output::{self, say};
-use oarlock_replicated::shim::{CallOutcome, Operator, SettleError};
+use oarlock_replicated::shim::{CallOutcome, Operator, SettleEffect, SettleError};
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -11,11 +11,11 @@ use std::process::ExitCode;
 pub async fn run(common: &CommonArgs, args: ShimSettleArgs) -> Result<ExitCode, CommandError> {
     let ShimSettleArgs { name, id, outcome, root } = args;
     let operator = Operator::new(&common.connect().await?, &name, root.as_deref());
-    settle(&operator, &id, &outcome).await?;
+    let effect = settle(&operator, &id, &outcome).await?;
     if common.is_json() {
         output::print_json(&json!({ "shim": name, "settled": id }));
     } else {
-        say!("settled {id}: {}", consequence(&outcome));
+        say!("settled {id}: {}", consequence(&outcome, effect));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -24,12 +24,16 @@ pub async fn run(common: &CommonArgs, args: ShimSettleArgs) -> Result<ExitCode, 
 ///
 /// # Errors
 /// The call is under way, has an answer or is not listed, or the cluster cannot be asked.
-pub async fn settle(operator: &Operator, id: &str, found: &CallOutcomeArgs) -> Result<(), CommandError> {
+pub async fn settle(
+    operator: &Operator,
+    id: &str,
+    found: &CallOutcomeArgs,
+) -> Result<SettleEffect, CommandError> {
     let outcome = match found.executed {
         Some(status) => CallOutcome::Executed { status, headers: found.headers.clone(), body: found.body()? },
         None => CallOutcome::NotExecuted,
     };
-    operator.settle(id, outcome).await.map_err(|error| match error {
+    operator.settle_with_effect(id, outcome).await.map_err(|error| match error {
         SettleError::Missing(_) => CommandError::NotFound(error.to_string()),
         SettleError::Oarlock(error) => CommandError::Client(error),
         other => CommandError::ConditionFailed(other.to_string()),
@@ -37,9 +41,10 @@ pub async fn settle(operator: &Operator, id: &str, found: &CallOutcomeArgs) -> R
 }
 
 /// Describes the consequence for callers.
-pub fn consequence(found: &CallOutcomeArgs) -> &'static str {
-    match found.executed {
-        Some(_) => "whoever repeats the call gets this reply",
-        None => "the call is sent when somebody repeats it",
+pub fn consequence(found: &CallOutcomeArgs, effect: SettleEffect) -> &'static str {
+    match (effect, found.executed) {
+        (SettleEffect::Cleared, _) => "no caller waits for it any more, so it was only removed from the list",
+        (SettleEffect::Stored, Some(_)) => "whoever repeats the call gets this reply",
+        (SettleEffect::Stored, None) => "the call is sent when somebody repeats it",
     }
 }

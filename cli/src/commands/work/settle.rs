@@ -9,6 +9,7 @@ use crate::output::{self, say};
 use http::{HeaderValue, StatusCode};
 use oarlock_replicated::Response;
 use oarlock_replicated::operator::{CallSettlement, RequestState, UnknownCall};
+use oarlock_replicated::shim::SettleEffect;
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -20,7 +21,7 @@ pub async fn settle(
 ) -> Result<ExitCode, CommandError> {
     let name: WorkName = args.work.parse()?;
     let operators = WorkOperators { client: common.connect().await?, roots };
-    match &name {
+    let effect = match &name {
         WorkName::Call { shim, id } => shim::settle::settle(&operators.shim(shim), id, &args.outcome).await?,
         WorkName::Request { service, key, id } => {
             let operator = operators.service(service);
@@ -32,8 +33,10 @@ pub async fn settle(
             };
             if call.has_shim {
                 let (shim, id) = shim_of(&operators, &call).await?;
-                shim::settle::settle(&operators.shim(&shim), &id, &args.outcome).await?;
-            } else if !operator.settle(key, id, settlement(&args.outcome)?).await? {
+                shim::settle::settle(&operators.shim(&shim), &id, &args.outcome).await?
+            } else if operator.settle(key, id, settlement(&args.outcome)?).await? {
+                SettleEffect::Stored
+            } else {
                 return Err(CommandError::ConditionFailed(format!(
                     "{name} has gone on meanwhile; look again"
                 )));
@@ -42,8 +45,8 @@ pub async fn settle(
         WorkName::Transaction { .. } | WorkName::Message { .. } | WorkName::Prepared { .. } => {
             return Err(wrong_kind_error(&name));
         }
-    }
-    print_result(common, &name, "settled", shim::settle::consequence(&args.outcome));
+    };
+    print_result(common, &name, "settled", shim::settle::consequence(&args.outcome, effect));
     Ok(ExitCode::SUCCESS)
 }
 

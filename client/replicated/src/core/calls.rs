@@ -136,8 +136,11 @@ impl HandlerRun {
             conflicts: ConflictTimer::default(),
             permit: None,
         };
-        if may_have_left && attempt.is_none() {
-            // An operator can enter an outcome only for an attempt.
+
+        // An operator can enter an outcome only for an attempt. One that exists is written again before the operator is
+        // asked, so that no late write of an earlier run settles the call while the operator looks it up.
+        let asks_operator = service.waits && !is_repeatable && ReplicaRule::OnlyOperatorSettles.holds();
+        if may_have_left && (attempt.is_none() || asks_operator) {
             self.record_attempt(&mut call).await;
         }
         call

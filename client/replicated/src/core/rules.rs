@@ -97,6 +97,9 @@ pub(crate) enum ReplicaRule {
     /// A call that has an outcome is not listed as unknown again. Otherwise an operator could enter its outcome a second
     /// time, and the request's next call would get it.
     SettledIsNotListed,
+    /// A call that is listed as unknown goes on only by an operator's command. Otherwise a late mark could let it leave
+    /// after the operator has found that it was not executed, and the command would send it a second time.
+    OnlyOperatorSettles,
 }
 
 oarlock_steps::switchable!(ReplicaRule);

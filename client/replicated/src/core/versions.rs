@@ -81,9 +81,7 @@ impl HandlerRun {
 
         let Some(highest) = engine.highest_version(name).and_then(|version| engine.handler(name, version))
         else {
-            let journal = format!("a request to {name:?}");
-            let handler = format!("there is no handler {name:?} any more");
-            return Err(HandlerMismatch { step: 0, journal, handler, version: 0 });
+            return Err(HandlerMismatch::removed_handler(name));
         };
         check_other_version(&self.job, highest.0)?;
         Ok(highest)
@@ -150,10 +148,5 @@ fn check_other_version(job: &RequestJob, version: u32) -> Result<(), HandlerMism
     if is_allowed || job.has_complete_journal() || !ReplicaRule::OwnVersionOnly.holds() {
         return Ok(());
     }
-    Err(HandlerMismatch {
-        step: job.journal().first_open_step(),
-        journal: format!("whatever version {recorded} has begun, which Oarlock before 0.6 did not record"),
-        handler: "perhaps something else".to_owned(),
-        version,
-    })
+    Err(HandlerMismatch::unrecorded_step(job.journal().first_open_step(), recorded, version))
 }

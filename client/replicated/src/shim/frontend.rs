@@ -15,7 +15,9 @@ use super::url::BaseUrl;
 use super::votes::{CallBallot, CallVotes, QuorumVerdict};
 use super::{Event, headers};
 use crate::call::{CALL, CallId, EPOCH, IDEMPOTENCY_KEY, REPLICA, SHIM_VERSION, TOKEN, decode_part};
+use crate::caller::{header_texts, proxy_error};
 use crate::shim::content::CallComparison;
+use crate::try_later::is_interruption;
 use axum::body::Body;
 use bytes::Bytes;
 use futures::FutureExt;
@@ -173,7 +175,7 @@ impl ShimFrontend {
             }
             // The response needs no storing here: the caller acts on it only after it is in the caller's journal.
             if parts.method.is_safe() && repetition == Repetition::Repeat {
-                return Ok(self.upstream.stream(Request::from_parts(parts, body)).await?);
+                return self.stream_call(Request::from_parts(parts, body)).await;
             }
         }
         self.admit(text(&parts.headers, TOKEN)?, caller).await?;
@@ -198,6 +200,21 @@ impl ShimFrontend {
         let answered = self.share_call(call, parts, body, ask).await;
         drop(ballot);
         answered
+    }
+
+    /// Forwards a safe call of a replicated service without storing it. The caller takes the backend's response for final,
+    /// so after an interruption it must be told to send the call again.
+    async fn stream_call(&self, request: Request<Body>) -> Result<Response<Body>, ShimResponse> {
+        let response = self.upstream.stream(request).await.map_err(|broken| {
+            ShimResponse::again(StatusCode::SERVICE_UNAVAILABLE, broken.why().to_owned())
+        })?;
+
+        let status = response.status();
+        if is_interruption(status.as_u16(), &header_texts(response.headers())) {
+            let why = format!("the backend, or a proxy before it, answers with status {}", status.as_u16());
+            return Err(ShimResponse::again(status, why));
+        }
+        Ok(response)
     }
 
     /// Waits for a quorum of replicas that make the same call.
@@ -248,8 +265,14 @@ impl ShimFrontend {
         parts.headers.insert(PASSED, HeaderValue::from_static("1"));
         let patience = self.timeout + VOTE_TIMEOUT + MARGIN;
         let peer = Upstream::new(url, &self.peer_tls, patience, Vec::new(), false);
-        let passed = peer.pass(parts, Body::from(body)).await;
-        passed.map_err(|broken| away(format!("votes for this call meet at the shim {to}: {}", broken.why())))
+        let unreached = |why: &str| away(format!("votes for this call meet at the shim {to}: {why}"));
+        let passed = peer.pass(parts, Body::from(body)).await.map_err(|broken| unreached(broken.why()))?;
+
+        // This shim is about to mark the response, and then the caller could not tell a proxy's from the backend's.
+        match proxy_error(&passed) {
+            Some(why) => Err(unreached(&why)),
+            None => Ok(passed),
+        }
     }
 
     /// Executes a call and waits for the response. If a copy of the call is running already, waits for that one.

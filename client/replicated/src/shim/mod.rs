@@ -54,7 +54,7 @@ pub(crate) mod votes;
 
 pub use caller::{Caller, Quorum};
 pub use event::Event;
-pub use operator::{CallOutcome, CallProgress, OpenCall, Operator, SettleError, Unknown};
+pub use operator::{CallOutcome, CallProgress, OpenCall, Operator, SettleEffect, SettleError, Unknown};
 pub use route::{Repetition, Route};
 
 use backend::Upstream;

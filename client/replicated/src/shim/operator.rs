@@ -81,6 +81,15 @@ pub enum CallOutcome {
     NotExecuted,
 }
 
+/// Effect of settling a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SettleEffect {
+    /// The outcome is stored, and applies when the call is repeated.
+    Stored,
+    /// No caller waits for the outcome any more, so the call was only removed from the list.
+    Cleared,
+}
+
 /// Reason why a call was not settled.
 #[derive(Debug, ThisError)]
 pub enum SettleError {
@@ -171,12 +180,25 @@ impl Operator {
     }
 
     /// Stores the outcome of a call whose outcome is unknown. If the call is repeated, the shim then returns the given
-    /// response, or forwards the call again. An outcome that a shim itself has found out is not replaced.
+    /// response, or forwards the call again. An outcome that a shim itself has found out is not replaced. A call
+    /// whose caller has gone on without the outcome is only removed from the list.
     ///
     /// # Errors
     /// [`SettleError`] if the call is running, has a response, or does not exist. Also fails if Oarlock refuses or does
     /// not answer.
     pub async fn settle(&self, id: &str, outcome: CallOutcome) -> Result<(), SettleError> {
+        self.settle_with_effect(id, outcome).await.map(drop)
+    }
+
+    /// Settles a call like [`settle`](Self::settle), and returns whether a caller can still get the outcome.
+    ///
+    /// # Errors
+    /// Same as for [`settle`](Self::settle).
+    pub async fn settle_with_effect(
+        &self,
+        id: &str,
+        outcome: CallOutcome,
+    ) -> Result<SettleEffect, SettleError> {
         self.decide(id, None, outcome).await
     }
 
@@ -187,10 +209,15 @@ impl Operator {
     /// # Errors
     /// Same as for [`settle`](Self::settle). Also [`SettleError::Changed`].
     pub async fn settle_as_listed(&self, call: &OpenCall, outcome: CallOutcome) -> Result<(), SettleError> {
-        self.decide(&call.id, Some(call.revision), outcome).await
+        self.decide(&call.id, Some(call.revision), outcome).await.map(drop)
     }
 
-    async fn decide(&self, id: &str, seen: Option<u64>, outcome: CallOutcome) -> Result<(), SettleError> {
+    async fn decide(
+        &self,
+        id: &str,
+        seen: Option<u64>,
+        outcome: CallOutcome,
+    ) -> Result<SettleEffect, SettleError> {
         let name: CallName = id.parse().map_err(|message| Error::Invalid { message })?;
         let outcome = match outcome {
             CallOutcome::NotExecuted => CallFinding::NotExecuted,
@@ -203,7 +230,8 @@ impl Operator {
         let protocol = SessionKeeper::new(self.client.clone(), self.place.clone()).protocol();
         let id = id.to_owned();
         match protocol.decide(&name, seen, &outcome).await? {
-            SettleResult::Done => Ok(()),
+            SettleResult::Done => Ok(SettleEffect::Stored),
+            SettleResult::Cleared => Ok(SettleEffect::Cleared),
             SettleResult::Missing => Err(SettleError::Missing(id)),
             SettleResult::UnderWay => Err(SettleError::UnderWay(id)),
             SettleResult::Answered(status) => Err(SettleError::Answered { id, status }),

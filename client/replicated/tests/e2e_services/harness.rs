@@ -239,7 +239,7 @@ impl CannedServer {
         tokio::spawn(async move {
             for reply in replies {
                 let (mut connection, _) = listener.accept().await.expect("it listens");
-                told.send(read(&mut connection).await).ok();
+                told.send(read_request(&mut connection).await).ok();
                 connection.write_all(reply.as_bytes()).await.ok();
                 if reply.is_empty() {
                     continue;
@@ -259,7 +259,7 @@ impl CannedServer {
 }
 
 /// Reads a request as text: its headers, and as much of the body as they announce.
-async fn read(connection: &mut TcpStream) -> String {
+pub async fn read_request(connection: &mut TcpStream) -> String {
     let mut reader = BufReader::new(connection);
     let (mut text, mut length) = (String::new(), 0);
     loop {

@@ -114,3 +114,25 @@ async fn services_and_shims_with_a_root_of_their_own_are_listed_and_settled() {
     assert_eq!(work(&["end", "request/shop/anna/1", "--error", "no such article"]).await.0, 0);
     eventually("nothing is left", async || work(&[]).await == (0, Vec::new())).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
+async fn a_stored_request_is_not_denied_after_its_handler_was_removed() {
+    let cluster = ServerCluster::start().await;
+    let start = async |handler: &str| {
+        let service = Service::new(&cluster.session().await, "shop").patience(Duration::from_millis(200));
+        service.handler(handler, buy).listen(own_address().to_string()).start().await.expect("it starts")
+    };
+    let client = HttpClient::new();
+    let order = r#""nothing""#;
+    let old = start("buy").await;
+    client.accepted(old.address(), "/buy/anna", "1", order, "catalogue").await;
+    cluster.crash(old).await;
+
+    let new = start("sell").await;
+    let post = async |path: &str, id: &str| client.reply(&[new.address()], path, id, order).await;
+    let (status, said) = post("/buy/anna", "1").await;
+    assert!(status == 409 && said.contains("Deploy that handler again"), "{status}: {said}");
+    assert_eq!(post("/buy/anna", "2").await.0, 404, "a new request");
+    assert_eq!(post("/rent/anna", "1").await.0, 404, "another request with the same id");
+}

@@ -242,6 +242,13 @@ fn caught_listing_a_settled_call_again() {
 
 #[test]
 #[ignore = "takes long"]
+fn caught_sending_a_call_that_an_operator_is_looking_up() {
+    let scenario = Scenario { ends: true, waits: true, seed_offset: 2_003_611, ..PLAIN };
+    caught(&[ReplicaRule::OnlyOperatorSettles], scenario, "twice");
+}
+
+#[test]
+#[ignore = "takes long"]
 fn caught_removing_replies_by_the_wall_clock() {
     assert_caught::<SweepRun, _>(SEEDS_MAX, &[ReplicaRule::MonotonicTime], (), "early");
 }

@@ -30,10 +30,13 @@ const UNAUTHORIZED: u16 = 401;
 pub(super) const LEFT: &str = "the shim that forwarded the call ended before it had the reply";
 
 /// Progress of this shim with a call.
+#[derive(Clone)]
 pub(super) struct AttemptProgress {
     attempt: CallAttempt,
     /// True if the backend may have executed the call at an earlier attempt.
     pub(super) may_have_acted: bool,
+    /// Reason why the attempt that this one continues has no response. Empty for the first attempt.
+    interruption: String,
     /// True if the response to a transaction was lost.
     is_unsure: bool,
     /// Time at which a shim first took the call, in microseconds since 1970.
@@ -48,6 +51,7 @@ impl ShimProtocol {
         let mut progress = AttemptProgress {
             attempt: under_way.attempt.clone(),
             may_have_acted: false,
+            interruption: String::new(),
             is_unsure: false,
             since: micros(self.environment.now()),
         };
@@ -102,7 +106,7 @@ impl ShimProtocol {
             shim: attempt.shim.clone(),
             why: String::new(),
             since: *since,
-            waiting: if progress.may_have_acted { LEFT.to_owned() } else { String::new() },
+            waiting: progress.interruption.clone(),
         };
         let then = vec![
             KeyChange::Put(key.clone(), taken.write()),
@@ -154,9 +158,8 @@ impl ShimProtocol {
                 Some(self.forward(call, revision, progress, backend).await)
             }
             CallState::Forwarding(by) if !self.has_ended(&by) && self.is_shim_alive(&by).await => None,
-            CallState::Forwarding(_) | CallState::Interrupted(_) => {
-                self.recover(call, revision, progress, backend).await
-            }
+            CallState::Forwarding(_) => self.recover(call, revision, LEFT, progress, backend).await,
+            CallState::Interrupted(why) => self.recover(call, revision, &why, progress, backend).await,
         }
     }
 
@@ -175,13 +178,15 @@ impl ShimProtocol {
         &self,
         call: &ShimCall,
         revision: u64,
+        why: &str,
         progress: &mut AttemptProgress,
         backend: &dyn BackendCall,
     ) -> Option<CallAnswer> {
         if !may_be_repeated(call, backend).await {
-            return Some(self.find_out(call, revision, progress.since, LEFT, backend).await);
+            return Some(self.find_out(call, revision, progress.since, why, backend).await);
         }
         progress.may_have_acted = true;
+        why.clone_into(&mut progress.interruption);
         self.take_over(call, revision, progress, backend).await
     }
 
@@ -256,7 +261,7 @@ impl ShimProtocol {
         progress: &AttemptProgress,
         backend: &dyn BackendCall,
     ) -> CallAnswer {
-        let mut progress = AttemptProgress { attempt: progress.attempt.clone(), ..*progress };
+        let mut progress = progress.clone();
         let (mut cut, mut pause) = (0, BUSY_PAUSE);
         loop {
             let why = match backend.forward().await {

@@ -3,7 +3,7 @@
 use super::rules::ShimRule;
 use super::{ShimProtocol, StoredReply};
 use crate::shim::records::{CallName, CallState, OpenRecord, StoredCall};
-use oarlock_client::Error;
+use oarlock_client::{Error, KeyValue};
 use oarlock_steps::{KeyChange, KeyCondition, KeySpan, KeyWrite};
 
 /// Outcome of a call, found out by an operator.
@@ -19,6 +19,8 @@ pub(crate) enum CallFinding {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SettleResult {
     Done,
+    /// The call was only listed, because its caller has gone on without the outcome. It is not listed any more.
+    Cleared,
     /// The call does not exist, or was deleted.
     Missing,
     /// A shim works on the call, or did so until a moment ago, and may find out the outcome itself.
@@ -46,8 +48,19 @@ impl ShimProtocol {
             if ShimRule::AsSeen.holds() && seen.is_some() && entry.map(|entry| entry.mod_revision) != seen {
                 return Ok(SettleResult::Changed);
             }
-            let Some(stored) = found.get(&key) else { return Ok(SettleResult::Missing) };
-            let Some(record) = StoredCall::read(&stored.value) else { return Ok(SettleResult::Missing) };
+
+            let stored = found.get(&key);
+            let record = stored.and_then(|stored| StoredCall::read(&stored.value));
+            let is_acknowledged =
+                record.as_ref().is_some_and(|record| record.state == CallState::Acknowledged);
+            if let Some(entry) = entry.filter(|_| stored.is_none() || is_acknowledged) {
+                match self.clear_entry(&open, entry).await? {
+                    Some(result) => return Ok(result),
+                    None => continue,
+                }
+            }
+
+            let (Some(stored), Some(record)) = (stored, record) else { return Ok(SettleResult::Missing) };
             let was_interrupted = entry
                 .and_then(|entry| serde_json::from_slice::<OpenRecord>(&entry.value).ok())
                 .is_some_and(|open| !open.waiting.is_empty());
@@ -77,5 +90,24 @@ impl ShimProtocol {
                 return Ok(SettleResult::Done);
             }
         }
+    }
+
+    /// Removes a call that no caller waits for from the list of open calls. Returns `None` if its entry has changed.
+    async fn clear_entry(&self, key: &str, entry: &KeyValue) -> Result<Option<SettleResult>, Error> {
+        // A shim that still waits for the backend removes the entry itself.
+        let shim =
+            serde_json::from_slice::<OpenRecord>(&entry.value).map(|open| open.shim).unwrap_or_default();
+        if !shim.is_empty()
+            && self.environment.read(vec![KeySpan::one(shim.clone())]).await?.get(&shim).is_some()
+        {
+            return Ok(Some(SettleResult::UnderWay));
+        }
+
+        let write = KeyWrite {
+            when: vec![KeyCondition::Unchanged(key.to_owned(), entry.mod_revision)],
+            then: vec![KeyChange::Delete(key.to_owned())],
+            ..KeyWrite::default()
+        };
+        Ok(self.environment.write(write).await?.is_done().then_some(SettleResult::Cleared))
     }
 }

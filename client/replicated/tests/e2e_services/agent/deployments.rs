@@ -82,6 +82,7 @@ async fn deploy_and_roll_back(confirmation: Confirmation, retried: &str) {
     assert_eq!(first, (200, "1".to_owned()), "the second order has not overtaken it");
     assert_eq!(agent.reply("anna", "2").await, (200, "2".to_owned()));
     assert_eq!(bank.payments("anna"), 2, "one for each order");
+    assert_eq!(agent.log().contains("without `made`"), confirmation == Confirmation::IsAskedAgain);
 }
 
 #[tokio::test(flavor = "multi_thread")]

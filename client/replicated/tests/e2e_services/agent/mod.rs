@@ -2,6 +2,7 @@
 
 mod bank;
 mod deployments;
+mod interruptions;
 mod proxies;
 
 use crate::harness::{ServerCluster, own_address, program};

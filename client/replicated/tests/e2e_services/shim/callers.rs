@@ -1,5 +1,6 @@
 //! Tests of a shim with replicated services as callers: owners with their epochs, and replicas that vote.
 
+use super::service::{reply, serve};
 use super::tls::identity;
 use crate::harness::{CallResponse, CannedServer, ServerCluster, caller, own_address, request, send};
 use futures::future::join_all;
@@ -109,6 +110,28 @@ async fn replicas_vote_and_whoever_differs_is_told_so() {
     assert!(alone.body.contains("\"replicas\":[\"a\"]"), "{alone:?}");
     assert_eq!(backend.requests().len(), 0);
     join_all(shims.into_iter().map(|shim| shim.stop())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn the_error_of_a_proxy_between_two_shims_is_no_answer_to_a_vote() {
+    let cluster = ServerCluster::start().await;
+    cluster.client.put("/replicated/shop/requests/k/r", "{}").await.expect("written");
+    let backend = serve(async |_| reply(StatusCode::OK, "paid")).await;
+    let proxy = format!("http://{}", serve(async |_| reply(StatusCode::GATEWAY_TIMEOUT, "nginx")).await);
+    let shop = || "shop=1of1".parse().expect("a quorum");
+    let far = cluster.shim("bank", backend, |shim| shim.caller(shop()).advertise(&proxy)).await;
+    let near = cluster.shim("bank", backend, |shim| shim.caller(shop())).await;
+
+    // The far shim counts the votes for about half of the calls.
+    let step = AtomicUsize::new(0);
+    let vote = async || {
+        let id = format!("shop/k/r/{}", step.fetch_add(1, Relaxed));
+        call(near.address(), &id, &[("oarlock-replica", "a")], "5").await
+    };
+    let passed = wait_for_value(vote, |response| response.body != "paid").await;
+    assert!(!passed.is_final() && passed.body.contains("status 504"), "{passed:?}");
+    join_all([far.stop(), near.stop()]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

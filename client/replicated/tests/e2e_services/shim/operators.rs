@@ -1,9 +1,11 @@
 //! Tests of operators who find out the outcomes of calls, and of settings that they correct.
 
+use super::service::{reply, serve};
 use crate::harness::{CannedServer, ServerCluster, own_address, pay, request, send};
 use http::{Method, StatusCode};
-use oarlock_replicated::shim::{CallOutcome, CallProgress, Event, Operator, SettleError};
+use oarlock_replicated::shim::{CallOutcome, CallProgress, Event, Operator, SettleEffect, SettleError};
 use oarlock_test_cluster::{PATIENCE, eventually};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use tokio::io::AsyncReadExt;
 
@@ -104,4 +106,62 @@ async fn a_wrong_setting_ends_no_call_of_a_service_and_is_told_once() {
         shim.stop().await;
     }
     assert_eq!(backend.requests().len(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn settling_a_call_that_no_caller_waits_for_clears_it() {
+    let cluster = ServerCluster::start().await;
+    cluster.client.put("/replicated/shop/requests/k/r", "{}").await.expect("written");
+    let backend = CannedServer::serve(vec![String::new(); 2]).await;
+    let shop = "shop=1of1".parse().expect("a quorum");
+    let shim = cluster.shim("bank", backend.address, |shim| shim.caller(shop)).await;
+    let operator = Operator::new(&cluster.client, "bank", None);
+
+    for (id, headers) in [
+        ("calls/shop/k/r/0", &[("oarlock-call", "shop/k/r/0"), ("oarlock-replica", "a")][..]),
+        ("keys/7", &[("idempotency-key", "7")]),
+    ] {
+        let call = send(request(shim.address(), Method::POST, "/pay", headers, "5")).await;
+        assert_eq!(call.expect("the shim answers").said.as_deref(), Some("unknown"));
+        let acknowledged =
+            send(request(shim.address(), Method::DELETE, &format!("/oarlock/{id}"), &[], "")).await;
+        assert_eq!(acknowledged.expect("the shim answers").status, StatusCode::NO_CONTENT);
+
+        let effect = operator.settle_with_effect(id, CallOutcome::NotExecuted).await;
+        assert_eq!(effect.expect(id), SettleEffect::Cleared);
+        assert_eq!(operator.open_calls().await.expect("the cluster serves"), []);
+    }
+    assert_eq!(pay(shim.address(), "7", "5").await.status, StatusCode::GONE, "a late copy is still refused");
+    shim.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn a_call_that_is_sent_again_is_listed_with_the_reason_of_its_interruption() {
+    let cluster = ServerCluster::start().await;
+    let has_failed = Arc::new(AtomicBool::new(false));
+    let backend = serve(move |_| {
+        let hangs = has_failed.swap(true, Relaxed);
+        async move {
+            if hangs {
+                std::future::pending::<()>().await;
+            }
+            reply(StatusCode::GATEWAY_TIMEOUT, "nginx")
+        }
+    })
+    .await;
+    let route = "/pay=repeat".parse().expect("a route");
+    let shim = cluster.shim("bank", backend, |shim| shim.route(route).timeout(PATIENCE)).await;
+    let operator = Operator::new(&cluster.client, "bank", None);
+    let list = async || operator.open_calls().await.expect("the cluster serves").remove(0);
+    let to = shim.address();
+
+    assert!(!pay(to, "7", "5").await.is_final());
+    let interrupted = list().await;
+    let second_copy = tokio::spawn(async move { pay(to, "7", "5").await });
+    eventually("it is sent again", async || list().await != interrupted).await;
+    let progress = list().await.progress;
+    assert!(matches!(&progress, CallProgress::Waiting(why) if why.contains("status 504")), "{progress:?}");
+    second_copy.abort();
 }
