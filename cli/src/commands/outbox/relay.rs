@@ -97,10 +97,12 @@ impl OutboxRelay {
         let table = outbox::open(url).map_err(wrong)?;
         let relay = Relay::between(table, route.broker(client)?);
         let relay = route.attempts.into_iter().fold(relay, Relay::attempts);
-        let relay = relay.when_refused(match route.when_refused {
-            Some(WhenRefusedArg::Hold) => WhenRefused::Hold,
-            Some(WhenRefusedArg::Skip) | None => WhenRefused::Skip,
-        });
+        let relay = match route.when_refused {
+            Some(WhenRefusedArg::Hold) => relay.when_refused(WhenRefused::Hold),
+            Some(WhenRefusedArg::Skip) => relay.when_refused(WhenRefused::Skip),
+            // Unlike an explicit `skip`, the default ends no hold.
+            None => relay,
+        };
         let relay = route.keep.into_iter().fold(relay, Relay::keep);
         let election = match route.election {
             Some(election) => election,

@@ -190,7 +190,7 @@ impl JournalDatabase {
         // Each query has one page, and so one snapshot: it cannot miss a row whose number changes.
         for chunk in ids.chunks(PAGE / 2) {
             let (list, parameters) = id_list(chunk);
-            rows.extend(self.rows_where(&format!("id IN ({list})"), &parameters).await?);
+            rows.extend(self.rows_where(&format!("{} IN ({list})", self.dialect().id), &parameters).await?);
         }
         if ids.iter().any(|id| id.starts_with("sha256:")) {
             for range in [">", "<"] {

@@ -4,9 +4,9 @@ use super::reading::LoadedRows;
 use super::relay::WhenRefused;
 use super::relay_term::RelayTerm;
 use super::rules::RelayRule;
-use super::table::{EntryFilter, HOLD_PREFIX, OutboxEntry, Setback};
+use super::table::{EntryFilter, OutboxEntry};
 use crate::resource::Failure;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Interval between checks that the database is not a replica.
@@ -31,7 +31,7 @@ impl RelayTerm {
             self.relay.answer(table.check_primary()).await?;
             self.state().chores.check_role = self.now() + ROLE_CHECK_EVERY;
         }
-        // This turns held rows into tried ones, so it comes before the relay learns those.
+        // This comes before the first read, which would take a held row for one that waits for an operator.
         if !self.state().chores.has_tried_held_rows {
             self.try_held_rows().await?;
             self.state().chores.has_tried_held_rows = true;
@@ -55,9 +55,9 @@ impl RelayTerm {
         Ok(())
     }
 
-    /// Gives each row that holds its key another attempt. Its count of refusals stays, so the next one sets it aside again.
+    /// Gives each row that holds its key another attempt. The table does not change, so the row stays set aside.
     async fn try_held_rows(&self) -> Result<(), Failure> {
-        if self.relay.when_refused == WhenRefused::Hold && !self.relay.table.can_hold_keys() {
+        if self.relay.when_refused == Some(WhenRefused::Hold) && !self.relay.table.can_hold_keys() {
             let reason = "this implementation of `Table` cannot hold keys".to_owned();
             return Err(Failure::Refused { resource: "the outbox".to_owned(), reason });
         }
@@ -65,15 +65,12 @@ impl RelayTerm {
             return Ok(());
         }
 
-        let setback = |entry: &OutboxEntry| Setback {
-            number: entry.number,
-            reason: entry.reason.as_deref().unwrap_or_default().trim_start_matches(HOLD_PREFIX).to_owned(),
-            is_counted: false,
-            is_aside: false,
-        };
-        for entries in self.holding_rows(i64::MIN, i64::MAX).await?.chunks(self.relay.limits.batch) {
-            let setbacks: Vec<Setback> = entries.iter().map(setback).collect();
-            self.relay.answer(self.relay.table.note(&setbacks)).await?;
+        let holding = self.holding_rows(i64::MIN, i64::MAX).await?;
+        let mut state = self.state();
+        let begun = state.begun;
+        for entry in holding {
+            state.retries.learn(entry.number, entry.key, entry.attempts, begun);
+            state.retries.set_held(entry.number, true);
         }
         Ok(())
     }
@@ -102,8 +99,10 @@ impl RelayTerm {
         let mut ended = self.state().retries.holds();
         let (Some(first), Some(last)) = (ended.first(), ended.last()) else { return Ok(()) };
         let holding = self.holding_rows(first.saturating_sub(1), *last).await?;
-        let holding: BTreeSet<i64> = holding.iter().map(|entry| entry.number).collect();
-        ended.retain(|number| !holding.contains(number));
+        let holding: BTreeMap<_, _> =
+            holding.iter().map(|entry| (entry.number, entry.key.as_deref())).collect();
+        self.state().forget_replaced_rows(&holding)?;
+        ended.retain(|number| !holding.contains_key(number));
 
         for numbers in ended.chunks(self.relay.limits.batch) {
             let LoadedRows { missing, .. } = self.load(numbers).await?;

@@ -147,7 +147,12 @@ impl MySqlOutbox {
     ) -> Result<Vec<Row>, Failure> {
         let values =
             [after.max(KEPT_END).into()].into_iter().chain(without.iter().map(Value::from)).collect();
-        self.first(&format!("{condition} AND number > ?{}", without_keys(without.len())), values, most).await
+        self.first(
+            &format!("{condition} AND number > ?{}", without_keys(self.dialect().key, without.len())),
+            values,
+            most,
+        )
+        .await
     }
 
     async fn entries(&self, condition: &str, after: i64, most: usize) -> Result<Vec<OutboxEntry>, Failure> {
@@ -321,6 +326,9 @@ impl PortableSql for MySqlOutbox {
             now: "now(6)",
             now_ms: "CAST(UNIX_TIMESTAMP(now(6)) * 1000 AS SIGNED)",
             at_ms: "CAST(UNIX_TIMESTAMP(at) * 1000 AS SIGNED)",
+            // Even a binary collation ignores spaces at the end of a text.
+            key: "CAST(ordering_key AS BINARY)",
+            id: "id",
             insert_if_absent: ("INSERT IGNORE", ""),
         }
     }

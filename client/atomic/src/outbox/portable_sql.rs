@@ -35,6 +35,10 @@ pub(crate) struct SqlDialect {
     pub(crate) now_ms: &'static str,
     /// Column `at` in milliseconds since 1970.
     pub(crate) at_ms: &'static str,
+    /// Column `ordering_key` in a form that equals only the same text, byte for byte.
+    pub(crate) key: &'static str,
+    /// Column `id` in a form that can be compared with a text.
+    pub(crate) id: &'static str,
     /// Beginning and end of an `INSERT` that does nothing if the key exists.
     pub(crate) insert_if_absent: (&'static str, &'static str),
 }
@@ -77,10 +81,10 @@ pub(super) async fn key_rows(
     if keys.is_empty() {
         return Ok(BTreeMap::new());
     }
-    // MySQL ignores spaces at the end of a text, so only their lengths tell two such keys apart.
+    let key = table.dialect().key;
     let query = format!(
-        "SELECT ordering_key, min(number), count(*) FROM oarlock_outbox WHERE number > {KEPT_END} AND number <= {last} \
-         AND ordering_key IN ({}) AND {IS_UNSENT} GROUP BY ordering_key, length(ordering_key)",
+        "SELECT {key}, min(number), count(*) FROM oarlock_outbox WHERE number > {KEPT_END} AND number <= {last} \
+         AND {key} IN ({}) AND {IS_UNSENT} GROUP BY {key}",
         vec!["?"; keys.len()].join(", ")
     );
     let keys: Vec<SqlParameter> = keys.iter().cloned().map(SqlParameter::Text).collect();

@@ -391,6 +391,8 @@ impl PortableSql for PostgresOutbox {
             now: "now()",
             now_ms: "(extract(epoch FROM now()) * 1000)::bigint",
             at_ms: "(extract(epoch FROM at) * 1000)::bigint",
+            key: "ordering_key",
+            id: "id",
             insert_if_absent: ("INSERT", "ON CONFLICT DO NOTHING"),
         }
     }

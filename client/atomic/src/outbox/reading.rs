@@ -62,7 +62,10 @@ impl RelayTerm {
         let is_full = count >= page || is_cut(&rows);
 
         {
-            let state = self.state();
+            let mut state = self.state();
+            state.forget_replaced_rows(
+                &rows.iter().map(|row| (row.number, row.message.key.as_deref())).collect(),
+            )?;
             rows.retain(|row| !state.is_blocked(row));
         }
         // A read behind a cursor, or without tried rows, is no proof that a row is the first of its key.
@@ -120,12 +123,15 @@ impl RelayTerm {
             }
             state.retries.due(due_time, self.relay.limits.batch)
         };
-        let LoadedRows { rows, missing } = self.load(&numbers).await?;
+        let LoadedRows { rows, missing } = self.load_due(&numbers).await?;
         let last = rows.last().map_or(i64::MIN, |row| row.number);
         let in_table = self.rows_of_keys(&rows, last).await?;
 
         let mut state = self.state();
         let begun = state.begun;
+        state.forget_replaced_rows(
+            &in_table.iter().map(|(key, rows)| (rows.first, Some(key.as_str()))).collect(),
+        )?;
         // A missing row may have been set aside by a late write, so it holds its key until the next check of holds.
         for number in missing {
             state.retries.hold(number);
@@ -134,7 +140,7 @@ impl RelayTerm {
         for row in rows {
             let key = row.message.key.as_deref();
             let first = key.and_then(|key| in_table.get(key)).map_or(row.number, |rows| rows.first);
-            if state.retries.key_of(row.number) != key {
+            if !state.retries.has(row.number, None) || state.retries.key_of(row.number) != key {
                 // The database was restored, and has given the number to another message.
                 state.retries.forget(row.number);
                 state.is_read_wanted = true;
@@ -148,6 +154,28 @@ impl RelayTerm {
         }
         self.rows_ready.notify_one();
         Ok(())
+    }
+
+    /// Reads due rows like [`load`](Self::load), and also those that get an attempt while they hold their key.
+    async fn load_due(&self, numbers: &[i64]) -> Result<LoadedRows, Failure> {
+        let LoadedRows { mut rows, missing } = self.load(numbers).await?;
+        // These rows are not set aside, so an operator has revived any that held its key.
+        rows.iter().for_each(|row| self.state().retries.set_held(row.number, false));
+
+        let (held, mut missing): (Vec<i64>, Vec<i64>) =
+            missing.into_iter().partition(|number| self.state().retries.is_held(*number));
+        for number in held {
+            if is_cut(&rows) {
+                break;
+            }
+            let next = self.relay.answer(self.relay.table.unsent(number.saturating_sub(1), &[], 1)).await?;
+            match next.into_iter().find(|row| row.number == number) {
+                Some(row) => rows.push(row),
+                None => missing.push(number),
+            }
+        }
+        rows.sort_by_key(|row| row.number);
+        Ok(LoadedRows { rows, missing })
     }
 
     /// Reads rows by their sorted numbers. Rows behind the end of a full page are neither returned nor missing.

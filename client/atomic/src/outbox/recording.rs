@@ -39,6 +39,18 @@ impl UnsentRow {
         let readable = reason.chars().map(|sign| if sign.is_control() { ' ' } else { sign });
         Self { row, reason: readable.take(REASON_CHARS_MAX).collect(), is_counted, pause }
     }
+
+    fn setback(&self, fate: SetbackFate) -> Setback {
+        // A broker's own words must not make a row hold its key.
+        let reason = self.reason.trim_start_matches(HOLD_PREFIX);
+        let is_hold = fate == SetbackFate::SetAsideAndHold && RelayRule::StoreHold.holds();
+        Setback {
+            number: self.row.number,
+            reason: if is_hold { format!("{HOLD_PREFIX}{reason}") } else { reason.to_owned() },
+            is_counted: self.is_counted,
+            is_aside: fate != SetbackFate::Retry,
+        }
+    }
 }
 
 impl RelayTerm {
@@ -78,17 +90,26 @@ impl RelayTerm {
     }
 
     async fn record_unsent(&self, rows: Vec<UnsentRow>) -> Result<(), Failure> {
+        let fates: Vec<SetbackFate> = rows.iter().map(|unsent| self.fate(unsent)).collect();
+        let setbacks: Vec<Setback> =
+            rows.iter().zip(&fates).map(|(unsent, fate)| unsent.setback(*fate)).collect();
+
         // The table comes first. If a key went on before its row was set aside there, a successor would send that row late.
-        let setbacks: Vec<Setback> = rows.iter().map(|unsent| self.setback(unsent)).collect();
-        self.relay.answer(self.relay.table.note(&setbacks)).await?;
+        // Only a refusal sets a row aside there. A postponed row that holds its key may have been revived meanwhile.
+        let written: Vec<Setback> =
+            setbacks.iter().filter(|setback| setback.is_counted || !setback.is_aside).cloned().collect();
+        if !written.is_empty() {
+            self.relay.answer(self.relay.table.note(&written)).await?;
+        }
 
         let now = self.now();
-        for (unsent, Setback { number, reason, is_counted, is_aside }) in rows.into_iter().zip(setbacks) {
+        for ((unsent, fate), setback) in rows.into_iter().zip(fates).zip(setbacks) {
+            let Setback { number, reason, is_counted, is_aside } = setback;
             let mut state = self.state();
             state.unrecorded -= 1;
             state.sending.release(number);
             let is_news = state.retries.add_failed(&unsent.row, &reason, now, unsent.pause);
-            match self.fate(&unsent) {
+            match fate {
                 SetbackFate::Retry => {}
                 SetbackFate::SetAside => state.is_read_wanted |= state.retries.forget(number),
                 SetbackFate::SetAsideAndHold => state.retries.hold(number),
@@ -105,25 +126,19 @@ impl RelayTerm {
     }
 
     fn fate(&self, unsent: &UnsentRow) -> SetbackFate {
+        let when_refused = self.relay.when_refused;
+        if self.state().retries.is_held(unsent.row.number) && RelayRule::KeepHold.holds() {
+            // The row has had its one attempt. A relay that was only started without the setting must not end the hold.
+            let is_skipped = unsent.is_counted && when_refused == Some(WhenRefused::Skip);
+            return if is_skipped { SetbackFate::SetAside } else { SetbackFate::SetAsideAndHold };
+        }
+
         if !unsent.is_counted || unsent.row.attempts + 1 < self.relay.attempts {
             SetbackFate::Retry
-        } else if self.relay.when_refused == WhenRefused::Hold && unsent.row.message.key.is_some() {
+        } else if when_refused == Some(WhenRefused::Hold) && unsent.row.message.key.is_some() {
             SetbackFate::SetAsideAndHold
         } else {
             SetbackFate::SetAside
-        }
-    }
-
-    fn setback(&self, unsent: &UnsentRow) -> Setback {
-        let fate = self.fate(unsent);
-        // A broker's own words must not make a row hold its key.
-        let reason = unsent.reason.trim_start_matches(HOLD_PREFIX);
-        let is_hold = fate == SetbackFate::SetAsideAndHold && RelayRule::StoreHold.holds();
-        Setback {
-            number: unsent.row.number,
-            reason: if is_hold { format!("{HOLD_PREFIX}{reason}") } else { reason.to_owned() },
-            is_counted: unsent.is_counted,
-            is_aside: fate != SetbackFate::Retry,
         }
     }
 }

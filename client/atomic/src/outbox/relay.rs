@@ -25,7 +25,8 @@ pub struct Relay {
     pub(super) clock: Arc<dyn RelayClock>,
     pub(super) limits: RelayLimits,
     pub(super) attempts: u32,
-    pub(super) when_refused: WhenRefused,
+    /// `None` works like [`WhenRefused::Skip`], but ends no hold that the table has already.
+    pub(super) when_refused: Option<WhenRefused>,
     pub(super) keep: Option<Duration>,
     pub(super) report: RefusalListener,
 }
@@ -74,7 +75,7 @@ impl Relay {
                 follower_bytes_max: 2 * PAGE_BYTES,
             },
             attempts: ATTEMPTS,
-            when_refused: WhenRefused::default(),
+            when_refused: None,
             keep: None,
             report: Arc::new(|_| {}),
         }
@@ -88,9 +89,10 @@ impl Relay {
     }
 
     /// Sets whether a message that is set aside holds its key, so that no later message overtakes it. The table needs
-    /// no change, but must [support it](Table::can_hold_keys). Default: [`WhenRefused::Skip`].
+    /// no change, but must [support it](Table::can_hold_keys). Default: like [`WhenRefused::Skip`], except that a
+    /// message that holds its key already goes on holding it.
     pub fn when_refused(mut self, when_refused: WhenRefused) -> Self {
-        self.when_refused = when_refused;
+        self.when_refused = Some(when_refused);
         self
     }
 

@@ -9,6 +9,7 @@ use super::rules::RelayRule;
 use super::send_queue::{Attempt, SendQueue};
 use super::table::Row;
 use crate::resource::Failure;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// First and longest pause while the database or the broker is unreachable.
@@ -240,7 +241,32 @@ impl RelayState {
         }
     }
 
-    /// Returns whether the relay has this row already, or an earlier row of its key.
+    /// Forgets waiting rows whose numbers have other keys in the table, because the table was restored or truncated.
+    /// Fails if such a row is being sent: its answer must not be recorded, so the relay has to forget all rows.
+    pub(super) fn forget_replaced_rows(
+        &mut self,
+        in_table: &BTreeMap<i64, Option<&str>>,
+    ) -> Result<(), Failure> {
+        if in_table.is_empty() || !RelayRule::NoticeReusedNumbers.holds() {
+            return Ok(());
+        }
+
+        let is_replaced = |(number, key)| in_table.get(&number).is_some_and(|stored| *stored != key);
+        if self.sending.numbers().any(is_replaced) {
+            let reason = "another message has the number of one that is being sent".to_owned();
+            return Err(Failure::Unreachable { resource: "the outbox".to_owned(), reason });
+        }
+
+        for (number, key) in in_table {
+            if self.retries.key_of(*number) != *key {
+                self.is_read_wanted |= self.retries.forget(*number);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the relay has this row already, or an earlier row of its key. After
+    /// [`forget_replaced_rows`](Self::forget_replaced_rows), a row that is blocked for its number blocks its key, too.
     pub(super) fn is_blocked(&self, row: &Row) -> bool {
         let key = row.message.key.as_deref();
         self.sending.has(row.number, key) || self.retries.has(row.number, key)

@@ -26,6 +26,8 @@ pub(super) struct RetryQueue {
 struct RetryRow {
     key: Option<String>,
     state: RetryState,
+    /// True if the row is due or being sent although it is set aside, and holds its key.
+    is_held: bool,
     setbacks: u32,
     /// Hash of the last reason, to recognise a new one.
     reason: u64,
@@ -45,8 +47,23 @@ impl RetryQueue {
     /// Adds a row that another relay has tried before, unless it is known.
     pub(super) fn learn(&mut self, number: i64, key: Option<String>, setbacks: u32, due: Instant) {
         if !self.rows.contains_key(&number) {
-            self.put(number, RetryRow { key, state: RetryState::Due(due), setbacks, reason: 0 });
+            self.put(
+                number,
+                RetryRow { key, state: RetryState::Due(due), is_held: false, setbacks, reason: 0 },
+            );
         }
+    }
+
+    /// Notes whether a due row is set aside in the table, and holds its key.
+    pub(super) fn set_held(&mut self, number: i64, is_held: bool) {
+        if let Some(row) = self.rows.get_mut(&number) {
+            row.is_held = is_held;
+        }
+    }
+
+    /// Returns whether a row is due or being sent although it holds its key.
+    pub(super) fn is_held(&self, number: i64) -> bool {
+        self.rows.get(&number).is_some_and(|row| row.is_held)
     }
 
     /// Adds a row that the broker has not accepted, and for which it asks for at least this pause. Returns whether the
@@ -60,7 +77,10 @@ impl RetryQueue {
         let mut hasher = DefaultHasher::new();
         reason.hash(&mut hasher);
         let reason = hasher.finish();
-        self.put(row.number, RetryRow { key: row.message.key.clone(), state, setbacks, reason });
+        self.put(
+            row.number,
+            RetryRow { key: row.message.key.clone(), state, is_held: false, setbacks, reason },
+        );
         before.is_none_or(|before| before.reason != reason)
     }
 
@@ -81,7 +101,10 @@ impl RetryQueue {
     /// Makes a row hold its key without being tried. A row without a key holds nothing, and is forgotten.
     pub(super) fn hold(&mut self, number: i64) {
         if self.key_of(number).is_some() {
-            self.change(number, |row| row.state = RetryState::Holding);
+            self.change(number, |row| {
+                row.state = RetryState::Holding;
+                row.is_held = false;
+            });
         } else {
             self.remove(number);
         }

@@ -27,6 +27,11 @@ pub(super) enum RelayRule {
     StoreHold,
     /// A relay tries each row that holds its key once at its start, because a deployment may have removed the cause.
     TryHeldAtStart,
+    /// A row that holds its key stays set aside during its attempt, and keeps its hold if the attempt fails.
+    KeepHold,
+    /// A relay forgets a row whose number belongs to another key, after the table was restored or truncated. Otherwise
+    /// it would take the new row for one that it has, and send that row's successor.
+    NoticeReusedNumbers,
     /// A relay notices that an operator has revived or discarded a row that held its key.
     WatchHolds,
 }

@@ -83,6 +83,13 @@ impl SendQueue {
         self.rows.contains_key(&number) || key.is_some_and(|key| self.keys.contains_key(key))
     }
 
+    /// Returns the number and the key of each row, with the followers.
+    pub(super) fn numbers(&self) -> impl Iterator<Item = (i64, Option<&str>)> {
+        let followers = self.keys.values().flat_map(|active| &active.followers);
+        let followers = followers.map(|row| (row.number, row.message.key.as_deref()));
+        self.rows.iter().map(|(number, key)| (*number, key.as_deref())).chain(followers)
+    }
+
     pub(super) fn keys(&self) -> impl Iterator<Item = &String> {
         self.keys.keys()
     }

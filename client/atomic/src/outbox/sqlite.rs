@@ -101,11 +101,7 @@ impl SqliteOutbox {
         values.push(limit(most).into());
         self.with(move |file| {
             let mut statement = file.prepare(&sql)?;
-            let rows = statement.query_map(params_from_iter(values), |row| {
-                let message = message(row.get(1)?, row.get(2)?, row.get(3)?, row.get(5)?);
-                let headers: String = row.get(4)?;
-                Ok(Row::new(row.get(0)?, row.get(6)?, message, &headers))
-            })?;
+            let rows = statement.query_map(params_from_iter(values), page_row)?;
             rows.collect()
         })
         .await
@@ -120,7 +116,12 @@ impl SqliteOutbox {
     ) -> Result<Vec<Row>, Failure> {
         let keys = without.iter().cloned().map(Value::from);
         let values = [after.max(KEPT_END).into()].into_iter().chain(keys).collect();
-        self.first(&format!("{condition} AND number > ?{}", without_keys(without.len())), values, most).await
+        self.first(
+            &format!("{condition} AND number > ?{}", without_keys(self.dialect().key, without.len())),
+            values,
+            most,
+        )
+        .await
     }
 
     async fn entries(&self, condition: &str, after: i64, most: usize) -> Result<Vec<OutboxEntry>, Failure> {
@@ -136,9 +137,9 @@ impl SqliteOutbox {
                 let at = at.and_then(|at| u64::try_from(at).ok());
                 Ok(OutboxEntry {
                     number: row.get(0)?,
-                    id: row.get(1)?,
-                    topic: row.get(2)?,
-                    key: row.get(3)?,
+                    id: text(row.get_ref(1)?),
+                    topic: text(row.get_ref(2)?),
+                    key: valid_text(row.get_ref(3)?).map(str::to_owned),
                     since: at.map(|at| UNIX_EPOCH + Duration::from_millis(at)),
                     attempts: row.get(5)?,
                     reason: row.get(6)?,
@@ -237,8 +238,8 @@ impl Table for SqliteOutbox {
             let rows = statement.query_map([limit(most)], |row| {
                 Ok(Refusal {
                     number: row.get(0)?,
-                    id: row.get(1)?,
-                    topic: row.get(2)?,
+                    id: text(row.get_ref(1)?),
+                    topic: text(row.get_ref(2)?),
                     attempts: row.get(3)?,
                     reason: row.get(4)?,
                     is_aside: row.get(5)?,
@@ -272,6 +273,9 @@ impl PortableSql for SqliteOutbox {
             now: "strftime('%Y-%m-%dT%H:%M:%fZ')",
             now_ms: "CAST(unixepoch('now', 'subsec') * 1000 AS integer)",
             at_ms: "CAST(unixepoch(at, 'subsec') * 1000 AS integer)",
+            // A program may have inserted a blob, which never equals a text.
+            key: "CAST(ordering_key AS text)",
+            id: "CAST(id AS text)",
             insert_if_absent: ("INSERT", "ON CONFLICT DO NOTHING"),
         }
     }
@@ -287,12 +291,6 @@ impl PortableSql for SqliteOutbox {
 
     async fn select(&self, sql: &str, parameters: &[SqlParameter]) -> Result<Vec<SqlRow>, Failure> {
         let (sql, values) = (sql.to_owned(), driver_values(parameters));
-        let text = |value: ValueRef<'_>| match value {
-            ValueRef::Null => String::new(),
-            ValueRef::Integer(number) => number.to_string(),
-            ValueRef::Real(number) => number.to_string(),
-            ValueRef::Text(bytes) | ValueRef::Blob(bytes) => String::from_utf8_lossy(bytes).into_owned(),
-        };
         self.with(move |file| {
             let mut statement = file.prepare(&sql)?;
             let columns = statement.column_count();
@@ -305,10 +303,91 @@ impl PortableSql for SqliteOutbox {
     }
 }
 
+/// Converts a result of [`page_query`]. SQLite stores any bytes in a column of text; such a row gets a flaw. An invalid
+/// key counts as none, because no query could name it.
+fn page_row(columns: &rusqlite::Row<'_>) -> rusqlite::Result<Row> {
+    let key = valid_text(columns.get_ref(3)?).map(str::to_owned);
+    let message = message(text(columns.get_ref(1)?), text(columns.get_ref(2)?), key, columns.get(5)?);
+    let mut row = Row::new(columns.get(0)?, columns.get(6)?, message, &text(columns.get_ref(4)?));
+
+    for (index, name) in (1..).zip(["id", "topic", "ordering_key", "headers"]) {
+        let value = columns.get_ref(index)?;
+        if value != ValueRef::Null && valid_text(value).is_none() {
+            row.flaw = Some(format!("its column {name} is not valid UTF-8"));
+        }
+    }
+    Ok(row)
+}
+
+/// Returns a text or a blob as text, if it is valid UTF-8.
+fn valid_text(value: ValueRef<'_>) -> Option<&str> {
+    std::str::from_utf8(value.as_bytes().ok()?).ok()
+}
+
+/// Returns any value as text, and replaces invalid bytes. `NULL` is the empty text.
+fn text(value: ValueRef<'_>) -> String {
+    match value {
+        ValueRef::Null => String::new(),
+        ValueRef::Integer(number) => number.to_string(),
+        ValueRef::Real(number) => number.to_string(),
+        ValueRef::Text(bytes) | ValueRef::Blob(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+    }
+}
+
 fn driver_values(parameters: &[SqlParameter]) -> Vec<Value> {
     let value = |parameter: &SqlParameter| match parameter.clone() {
         SqlParameter::Text(text) => Value::Text(text),
         SqlParameter::Bytes(bytes) => Value::Blob(bytes),
     };
     parameters.iter().map(value).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns an outbox with rows of these ids, topics, keys and headers, given as SQL.
+    async fn outbox_with(rows: &[&str]) -> SqliteOutbox {
+        let table = SqliteOutbox::new(":memory:");
+        table.init().await.unwrap();
+        for row in rows {
+            let insert = format!(
+                "INSERT INTO oarlock_outbox (id, topic, ordering_key, headers, body) VALUES ({row}, '')"
+            );
+            table.change(&insert, &[]).await.unwrap();
+        }
+        table
+    }
+
+    #[tokio::test]
+    async fn a_blob_with_valid_text_is_the_same_as_that_text() {
+        let table = outbox_with(&["x'69', x'74', x'61', x'7b7d'", "'i', 't', 'a', '{}'"]).await;
+        let rows = table.unsent(0, &[], 9).await.unwrap();
+        assert_eq!(Row { number: 2, ..rows[0].clone() }, rows[1]);
+        assert_eq!(table.list(EntryFilter::All, 0, 9).await.unwrap()[0].key.as_deref(), Some("a"));
+
+        let keys = ["a".to_owned()];
+        assert_eq!(table.unsent(0, &keys, 9).await.unwrap(), []);
+        assert_eq!(table.key_rows(&keys, 9).await.unwrap()["a"], KeyRows { first: 1, count: 2 });
+    }
+
+    #[tokio::test]
+    async fn a_column_without_valid_text_is_a_flaw_of_only_its_row() {
+        let rows = [
+            "x'ff', 't', 'a', '{}'",
+            "'i', x'ff', 'b', '{}'",
+            "'i', 't', x'ff', '{}'",
+            "'i', 't', 'c', x'7b2261223a22ff227d'",
+            "'i', 't', 'd', '{}'",
+        ];
+        let table = outbox_with(&rows).await;
+        let rows = table.unsent(0, &[], 9).await.unwrap();
+        for (row, column) in rows.iter().zip(["id", "topic", "ordering_key", "headers"]) {
+            assert_eq!(row.flaw, Some(format!("its column {column} is not valid UTF-8")));
+        }
+        assert_eq!(rows[4].flaw, None);
+
+        let entries = table.list(EntryFilter::All, 0, 9).await.unwrap();
+        assert!(entries.iter().map(|entry| &entry.key).eq(rows.iter().map(|row| &row.message.key)));
+    }
 }

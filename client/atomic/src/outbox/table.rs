@@ -295,13 +295,14 @@ pub(super) fn limit(most: usize) -> i64 {
     i64::try_from(most).unwrap_or(i64::MAX)
 }
 
-/// Returns the SQL condition that excludes `count` keys, for databases that accept no arrays as parameters.
+/// Returns the SQL condition that excludes `count` keys, for databases that accept no arrays as parameters. `key` is
+/// the dialect's expression for the column.
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
-pub(super) fn without_keys(count: usize) -> String {
+pub(super) fn without_keys(key: &str, count: usize) -> String {
     if count == 0 {
         return String::new();
     }
-    format!(" AND (ordering_key IS NULL OR ordering_key NOT IN ({}))", vec!["?"; count].join(", "))
+    format!(" AND (ordering_key IS NULL OR {key} NOT IN ({}))", vec!["?"; count].join(", "))
 }
 
 /// SQL condition for rows that were never tried, or that an operator has revived.

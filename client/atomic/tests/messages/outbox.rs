@@ -114,6 +114,7 @@ async fn holds_a_key(table: impl Table + Clone + 'static) {
     assert!(held.holds_key(), "{held:?}");
     let unsent = table.unsent(i64::MIN, &[], 9).await.unwrap();
     assert_eq!((unsent.len(), unsent[0].number), (2, held.number));
+    assert_eq!(table.unsent(i64::MIN, &["one ".to_owned()], 9).await.unwrap(), unsent, "that is another key");
     let keys = ["one", "one ", "two"].map(str::to_owned);
     let counted = table.key_rows(&keys, i64::MAX).await.unwrap();
     assert_eq!(Vec::from_iter(counted), [("one".to_owned(), KeyRows { first: held.number, count: 2 })]);
@@ -445,7 +446,8 @@ async fn more_keys_may_wait_than_a_statement_has_values() {
     *broker.is_away.lock().unwrap() = true;
     let away = Relay::new(table, broker.clone()).pass().await.unwrap_err().to_string();
     assert!(away.contains("as told"), "the database finds what does not wait: {away}");
-    assert_eq!(*broker.offered.lock().unwrap(), ["orders"]);
+    // If the database is fast, retries share the only batch with it.
+    assert!(broker.offered.lock().unwrap().iter().any(|topic| topic == "orders"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

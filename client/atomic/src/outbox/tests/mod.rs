@@ -102,6 +102,18 @@ fn caught_a_hold_that_only_the_relay_knows() {
 
 #[test]
 #[ignore = "takes long"]
+fn caught_a_hold_that_ends_with_a_failed_attempt() {
+    caught(RelayRule::KeepHold, OutboxScenario::Faults, "hold");
+}
+
+#[test]
+#[ignore = "takes long"]
+fn caught_taking_a_reused_number_for_its_earlier_row() {
+    caught(RelayRule::NoticeReusedNumbers, OutboxScenario::TroubledKeys, "order");
+}
+
+#[test]
+#[ignore = "takes long"]
 fn caught_a_hold_that_outlives_its_cause() {
     caught(RelayRule::TryHeldAtStart, OutboxScenario::Faults, "arrival");
 }

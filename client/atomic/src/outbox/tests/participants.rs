@@ -1,6 +1,6 @@
 //! Table, broker and clock of the simulated relay. Each call is an effect that the scheduler may delay or lose.
 
-use super::model::OutboxModel;
+use super::model::{OutboxModel, RelayIdentity};
 use crate::message::Message;
 use crate::outbox::clock::RelayClock;
 use crate::outbox::{Broker, EntryFilter, KeyRows, OutboxEntry, Publication, Refusal, Row, Setback, Table};
@@ -22,7 +22,7 @@ const SENDS: &str = "sends";
 
 /// Access of a relay to the model: its clock, and its table with all methods.
 #[derive(Clone)]
-pub(super) struct ModelAccess(pub(super) WorldHandle<OutboxModel>);
+pub(super) struct ModelAccess(pub(super) WorldHandle<OutboxModel>, pub(super) RelayIdentity);
 
 /// Table with only the methods that have no default, as other crates implement it.
 pub(super) struct MinimalTable(pub(super) ModelAccess);
@@ -125,7 +125,8 @@ macro_rules! implement_table {
 
             async fn refuse(&self, number: i64, reason: &str, is_aside: bool) -> Result<(), Failure> {
                 let setback = Setback { number, reason: reason.to_owned(), is_counted: true, is_aside };
-                $access(self).call(WRITES, move |model| model.note(&setback)).await
+                let relay = $access(self).1;
+                $access(self).call(WRITES, move |model| model.note(&setback, relay)).await
             }
 
             async fn wait(&self, most: Duration) {
@@ -194,7 +195,8 @@ implement_table!(ModelAccess, std::convert::identity, {
 
     async fn note(&self, setbacks: &[Setback]) -> Result<(), Failure> {
         let setbacks = setbacks.to_vec();
-        self.call(WRITES, move |model| setbacks.iter().for_each(|setback| model.note(setback))).await
+        let relay = self.1;
+        self.call(WRITES, move |model| setbacks.iter().for_each(|setback| model.note(setback, relay))).await
     }
 
     async fn list(&self, filter: EntryFilter, after: i64, most: usize) -> Result<Vec<OutboxEntry>, Failure> {
@@ -205,10 +207,10 @@ implement_table!(ModelAccess, std::convert::identity, {
 
 impl ModelBroker {
     async fn send(&self, message: &Message) -> Publication {
-        let number = message.id.parse().expect("the id is the number");
-        let latency = self.access.0.lock().model.offer(number);
+        let id = message.id.parse().expect("the id is a number");
+        let latency = self.access.0.lock().model.offer(id);
         self.access.sleep(latency).await;
-        self.access.call(SENDS, move |model| model.receive(number)).await.unwrap_or_else(Publication::Failed)
+        self.access.call(SENDS, move |model| model.receive(id)).await.unwrap_or_else(Publication::Failed)
     }
 }
 

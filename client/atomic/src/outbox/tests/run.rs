@@ -4,10 +4,11 @@
 //! | --- | --- |
 //! | order | a message is sent, and first accepted, only after all earlier ones of its key |
 //! | arrival | each committed message is accepted or discarded, and leaves the table |
+//! | hold | a relay ends a stored hold only after a confirmation, or with the explicit setting `skip` |
 //! | delay | a message whose key has no trouble is accepted within a second |
 //! | retry | a postponed message is tried again within a second after its pause |
 
-use super::model::{MessageTrouble, OutboxModel};
+use super::model::{MessageTrouble, OutboxModel, RelayIdentity};
 use super::participants::{EFFECTS, MinimalTable, ModelAccess, ModelBroker};
 use crate::outbox::relay::RelayLimits;
 use crate::outbox::relay_term::RelayTerm;
@@ -34,9 +35,10 @@ const STEPS_MAX: usize = 20_000;
 /// Kind of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OutboxScenario {
-    /// Effects are lost or late, relays die, and operators revive and discard rows.
+    /// Effects are lost or late, relays with different settings die, and operators revive and discard rows.
     Faults,
-    /// Nothing fails, but more keys wait than a query can leave out, and some messages hang.
+    /// Nothing fails, but more keys wait than a query can leave out, and some messages hang. The table may be
+    /// truncated, so that its numbers are used again.
     TroubledKeys,
     /// Nothing fails, but the receiver needs seconds for the rows that are there at the start.
     Backlog,
@@ -53,6 +55,8 @@ pub(super) struct OutboxRun {
     scheduler: Scheduler<OutboxModel>,
     access: ModelAccess,
     is_table_minimal: bool,
+    /// Values of `when_refused`, of which each relay draws one.
+    settings: &'static [Option<WhenRefused>],
     requests_max: Option<NonZeroUsize>,
     limits: RelayLimits,
     /// Dropping this stops the relay in order.
@@ -76,14 +80,21 @@ impl Simulation for OutboxRun {
             follower_bytes_max: *[1000, usize::MAX].choose(&mut random).expect("two"),
         };
 
-        let when_refused = if holds { WhenRefused::Hold } else { WhenRefused::Skip };
+        let settings: &[Option<WhenRefused>] = match (holds, random.random()) {
+            (true, true) => &[Some(WhenRefused::Hold)],
+            (true, false) => {
+                &[Some(WhenRefused::Hold), Some(WhenRefused::Hold), Some(WhenRefused::Skip), None]
+            }
+            (false, _) => &[Some(WhenRefused::Skip), None],
+        };
         let latency = if scenario == OutboxScenario::Backlog { SECOND / 5 } else { Duration::ZERO };
-        let world = WorldHandle::new(OutboxModel::new(when_refused, latency));
+        let world = WorldHandle::new(OutboxModel::new(latency));
         Self {
             scenario,
-            access: ModelAccess(world.clone()),
+            access: ModelAccess(world.clone(), RelayIdentity { term: 0, when_refused: None }),
             scheduler: Scheduler::new(seed, world, 1, |world| describe(&world.model)),
             is_table_minimal,
+            settings,
             requests_max: NonZeroUsize::new(4).filter(|_| !takes_batches),
             limits,
             stop: None,
@@ -143,7 +154,14 @@ impl OutboxRun {
 
     fn run_troubled_keys(&mut self) -> Result<(), String> {
         self.ensure_relay();
-        for _ in 0..30 {
+        // Half of the runs do not reach this round.
+        let truncation = self.scheduler.random.random_range(0..60);
+        for round in 0..30 {
+            if round == truncation {
+                self.open.clear();
+                self.model(|model| model.truncate(self.last_number));
+                self.scheduler.tell(|| format!("the table is truncated after {}", self.last_number));
+            }
             for _ in 0..self.scheduler.random.random_range(0..6) {
                 self.insert(KEYS);
                 if self.scheduler.random.random_ratio(4, 5) {
@@ -291,7 +309,10 @@ impl OutboxRun {
         if self.scheduler.is_running(RELAY) {
             return;
         }
-        let access = self.access.clone();
+        self.model(OutboxModel::begin_term);
+        let when_refused = *self.settings.choose(&mut self.scheduler.random).expect("no list is empty");
+        let identity = RelayIdentity { term: self.model(|model| model.term), when_refused };
+        let access = ModelAccess(self.access.0.clone(), identity);
         let table: Arc<dyn Table> = if self.is_table_minimal {
             Arc::new(MinimalTable(access.clone()))
         } else {
@@ -302,15 +323,13 @@ impl OutboxRun {
             requests_max: self.requests_max,
             is_in_batch: AtomicBool::new(false),
         };
-        let relay = Relay::between(table, Arc::new(broker))
-            .attempts(2)
-            .when_refused(self.model(|model| model.when_refused));
+        let relay = Relay::between(table, Arc::new(broker)).attempts(2);
+        let relay = when_refused.into_iter().fold(relay, Relay::when_refused);
         let relay = Relay { clock: Arc::new(access), limits: self.limits, ..relay };
 
         let (stop, stopped) = oneshot::channel();
         self.stop = Some(stop);
-        self.model(OutboxModel::begin_term);
-        self.scheduler.tell(|| "a relay starts".to_owned());
+        self.scheduler.tell(|| format!("a relay starts, with {when_refused:?}"));
         self.scheduler.begin(RELAY, async move {
             // A relay that resigns gets a successor.
             drop(RelayTerm::lead(relay, async { stopped.await.unwrap_or(()) }).await);
@@ -341,11 +360,11 @@ impl OutboxRun {
     }
 
     fn draw_trouble(&mut self, key: Option<usize>) -> MessageTrouble {
-        use MessageTrouble::{Hangs, Postponed, PostponedOnce, Refused, RetriesHang};
+        use MessageTrouble::{Hangs, Postponed, PostponedOnce, Refused, RefusedThenPostponed, RetriesHang};
         let random = &mut self.scheduler.random;
         let troubles: &[MessageTrouble] = match (self.scenario, key) {
             (OutboxScenario::Faults, _) if random.random_ratio(1, 3) => {
-                &[PostponedOnce, PostponedOnce, Postponed, Refused, Refused, Refused, Hangs]
+                &[PostponedOnce, PostponedOnce, Postponed, Refused, Refused, RefusedThenPostponed, Hangs]
             }
             // One first attempt and the retries leave a request for the other keys.
             (OutboxScenario::TroubledKeys, Some(0)) => &[Hangs],
