@@ -83,6 +83,10 @@ async fn doctor_reports_a_message_that_holds_its_key_and_retry_warns_of_one_that
 
     let sent = succeed("outbox relay --once").out;
     assert!(sent.contains("later messages with its key wait") && sent.contains("sent: 0"), "{sent}");
+    let without_setting = format!("shop=sqlite:{}", path.display());
+    let sent =
+        oarlock.text(&["outbox", "relay", "--once", "--to", "oarlock", "--resource", &without_setting]);
+    assert!(sent.contains("later messages with its key wait") && sent.contains("sent: 0"), "{sent}");
     let doctor = run("doctor");
     assert!(doctor.out.contains("set-aside: Message 1 in the outbox of shop"), "{doctor:?}");
     assert!(!run("doctor --ignore set-aside").out.contains("outbox of shop"));
@@ -94,4 +98,14 @@ async fn doctor_reports_a_message_that_holds_its_key_and_retry_warns_of_one_that
         assert!(succeed(retry).err.contains("may have arrived first"), "{retry}");
         succeed("outbox relay --once --when-refused skip");
     }
+
+    // A user without permissions for services can still retry messages.
+    let password = cluster.directory().join("password").display().to_string();
+    std::fs::write(&password, "correct horse").expect("the directory is writable");
+    oarlock.text(&["auth", "add", "root", "--role", "root", "--new-password-file", &password]);
+    oarlock.text(&["auth", "add", "app", "--new-password-file", &password]);
+    oarlock.text(&["auth", "enable"]);
+    let retried = run(&format!("work retry --all --user app --password-file {password} --timeout 30s"));
+    assert!(retried.out.contains("tried again: 1"), "{retried:?}");
+    assert!(retried.code != 0 && retried.err.contains("requests to services"), "{retried:?}");
 }

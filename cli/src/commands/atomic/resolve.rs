@@ -9,8 +9,38 @@ use oarlock_atomic::trace::Event;
 use oarlock_atomic::{Participant, Resolver};
 use oarlock_client::Client;
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Interval at which a lasting outage is printed again.
+const REPEAT_EVERY: Duration = Duration::from_secs(300);
+/// Time without a failure after which an outage counts as ended.
+const OUTAGE_END: Duration = Duration::from_secs(30);
+
+/// Outages that were printed, by resource and reason. A resolver reports them in each pass.
+#[derive(Default)]
+struct PrintedOutages(BTreeMap<(String, String), PrintedOutage>);
+
+/// Times at which an outage was last printed, and last reported.
+struct PrintedOutage {
+    printed: Instant,
+    reported: Instant,
+}
+
+impl PrintedOutages {
+    /// Notes an event, and returns whether to print it.
+    fn is_news(&mut self, event: &Event, now: Instant) -> bool {
+        let Event::Unreachable { resource, reason } = event else { return true };
+        self.0.retain(|_, outage| now < outage.reported + OUTAGE_END && now < outage.printed + REPEAT_EVERY);
+
+        let key = (resource.clone(), reason.clone());
+        let is_news = !self.0.contains_key(&key);
+        self.0.entry(key).or_insert(PrintedOutage { printed: now, reported: now }).reported = now;
+        is_news
+    }
+}
 
 /// Resolves once, or until told to stop.
 pub async fn run(
@@ -68,7 +98,12 @@ pub fn resolver(
     participants: Vec<(String, Participant)>,
     is_json: bool,
 ) -> Resolver {
-    let resolver = Resolver::new(client, root).on_event(move |event| print_event(is_json, event));
+    let outages = Mutex::new(PrintedOutages::default());
+    let resolver = Resolver::new(client, root).on_event(move |event| {
+        if outages.lock().unwrap_or_else(PoisonError::into_inner).is_news(event, Instant::now()) {
+            print_event(is_json, event);
+        }
+    });
     participants.into_iter().fold(resolver, |resolver, (name, participant)| match participant {
         Participant::Database(database) => resolver.resource(name, database),
         Participant::Follower(follower) => resolver.follower(name, follower),
@@ -88,6 +123,19 @@ pub fn print_event(is_json: bool, event: &Event) {
 mod tests {
     use super::*;
     use oarlock_atomic::BranchName;
+
+    #[test]
+    fn an_outage_is_printed_when_it_begins_or_changes_and_then_rarely() {
+        let start = Instant::now();
+        let mut outages = PrintedOutages::default();
+        let mut is_news = |reason: &str, second| {
+            let event = Event::Unreachable { resource: "bank".into(), reason: reason.into() };
+            outages.is_news(&event, start + Duration::from_secs(second))
+        };
+        assert_eq!(Vec::from_iter((0..400).filter(|second| is_news("it is off", *second))), [0, 300]);
+        assert!(is_news("it starts", 400));
+        assert!(is_news("it is off", 440), "this is another outage");
+    }
 
     #[test]
     fn a_look_that_settled_everything_is_a_success() {

@@ -27,13 +27,17 @@ pub async fn retry(common: &CommonArgs, args: &WorkArgs, work: &str) -> ExitResu
     Ok(ExitCode::SUCCESS)
 }
 
-/// Retries all requests and messages that were set aside. A service that fails does not stop the others: the command
+/// Retries all requests and messages that were set aside. A source that fails does not stop the others: the command
 /// names it at its end, and fails.
 pub async fn retry_all(common: &CommonArgs, args: &WorkArgs) -> ExitResult {
     let operators = WorkOperators { client: common.connect().await?, roots: &args.roots };
     let mut failures = Vec::new();
     let mut count = 0;
-    for service in operators.service_names().await? {
+    let services = operators.service_names().await.unwrap_or_else(|error| {
+        failures.push(format!("requests to services: {error}"));
+        Vec::new()
+    });
+    for service in services {
         match operators.service(&service).retry_all().await {
             Ok(requests) => {
                 count += requests.len();
