@@ -78,8 +78,9 @@ async fn a_program_says_what_to_do_and_keeps_nothing() {
     let (status, second) = buy("2", "\"b\"").await;
     assert_eq!((status, &second[0], &second[2]), (200, &json!({ "last": "1" }), &json!("3")));
     let told = reports.lock().expect("whole").clone();
+    assert!(told[0].contains("without `made`"), "{told:?}");
     assert!(
-        told.len() == 2 && told[0].contains("a bug"),
+        told.len() == 3 && told[1..].iter().all(|report| report.contains("a bug")),
         "whoever corrects the program is told why: {told:?}"
     );
     assert_eq!(buy("3", "\"steal\"").await, (403, json!({ "error": "no such thing" })));
