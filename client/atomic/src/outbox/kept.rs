@@ -11,7 +11,8 @@
 //! So existing tables need no new column and no new index: the primary key separates kept rows from those that a relay
 //! reads. Kept rows also have the flag `aside`, so that relays of older releases do not send them.
 
-use super::portable_sql::{PortableSql, number_list};
+use super::portable_sql::{PortableSql, SqlParameter, id_condition, number_list};
+use super::table::without_ids;
 use crate::resource::Failure;
 use std::time::Duration;
 
@@ -24,6 +25,22 @@ const DROP_MAX: usize = 5000;
 
 /// Marks rows as sent, in this order.
 pub(super) async fn keep(table: &dyn PortableSql, numbers: &[i64]) -> Result<(), Failure> {
+    keep_where(table, numbers, &format!("number IN ({})", number_list(numbers)), &[]).await
+}
+
+/// Marks rows as sent, in this order, if they still have these message ids.
+pub(super) async fn keep_by_id(table: &dyn PortableSql, rows: &[(i64, String)]) -> Result<(), Failure> {
+    let (condition, ids) = id_condition(table.dialect(), rows);
+    keep_where(table, &without_ids(rows), &condition, &ids).await
+}
+
+/// Marks the rows that meet a condition as sent. `numbers` gives their order, and must contain them all.
+async fn keep_where(
+    table: &dyn PortableSql,
+    numbers: &[i64],
+    condition: &str,
+    parameters: &[SqlParameter],
+) -> Result<(), Failure> {
     if numbers.is_empty() {
         return Ok(());
     }
@@ -36,12 +53,11 @@ pub(super) async fn keep(table: &dyn PortableSql, numbers: &[i64]) -> Result<(),
         numbers.iter().zip(next..).map(|(old, new)| format!("WHEN {old} THEN {new}")).collect();
     let update = format!(
         "UPDATE oarlock_outbox SET number = CASE number {} END, at = {}, attempts = 0, aside = true, \
-         reason = 'sent, and kept for the journal' WHERE number IN ({})",
+         reason = 'sent, and kept for the journal' WHERE {condition}",
         cases.join(" "),
-        table.dialect().now,
-        number_list(numbers)
+        table.dialect().now
     );
-    table.change(&update, &[]).await.map(drop)
+    table.change(&update, parameters).await.map(drop)
 }
 
 /// Deletes some of the rows that were sent longer ago than `age`. Returns whether there may be more of them.

@@ -2,7 +2,7 @@
 
 use super::kept::{self, KEPT_END};
 use super::portable_sql::{
-    PortableSql, SqlDialect, SqlParameter, SqlRow, key_rows, number_list, refuse_replica,
+    PortableSql, SqlDialect, SqlParameter, SqlRow, key_rows, number_list, refuse_replica, remove_by_id,
 };
 use super::table::{
     EntryFilter, IS_NEW, IS_TRIED, IS_UNSENT, KeyRows, OutboxEntry, RIGHTS, Refusal, Row, Setback, Table,
@@ -38,8 +38,7 @@ const CREATE: &str = "CREATE TABLE IF NOT EXISTS oarlock_outbox (
 const TABLE: &str = "SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'oarlock_outbox'";
 const REFUSE: &str =
     "UPDATE oarlock_outbox SET attempts = attempts + 1, reason = ?, aside = ? WHERE number = ?";
-const NOTE: &str =
-    "UPDATE oarlock_outbox SET attempts = attempts + ?, reason = ?, aside = ? WHERE number = ?";
+const NOTE: &str = "UPDATE oarlock_outbox SET attempts = attempts + ?, reason = ?, aside = ? WHERE number = ? AND (? OR id = ?)";
 const REFUSED: &str = "SELECT number, id, topic, attempts, coalesce(reason, ''), aside FROM oarlock_outbox \
     WHERE attempts > 0 ORDER BY number LIMIT ?";
 const REVIVE: &str =
@@ -177,6 +176,26 @@ impl MySqlOutbox {
             .await
             .map_err(|error| self.failure(&error))
     }
+
+    /// Records setbacks. A setback with a message id changes only a row with that id.
+    async fn write_setbacks(&self, setbacks: Vec<(Setback, Option<String>)>) -> Result<(), Failure> {
+        let values = setbacks.iter().map(|(Setback { number, reason, is_counted, is_aside }, id)| {
+            (
+                u32::from(*is_counted),
+                reason,
+                *is_aside,
+                *number,
+                id.is_none(),
+                id.as_deref().unwrap_or_default(),
+            )
+        });
+        let mut connection = self.connection().await?;
+        // One commit for all rows, because each commit waits for the disk.
+        let mut tx =
+            connection.start_transaction(TxOpts::default()).await.map_err(|error| self.failure(&error))?;
+        tx.exec_batch(NOTE, values).await.map_err(|error| self.failure(&error))?;
+        tx.commit().await.map_err(|error| self.failure(&error))
+    }
 }
 
 #[async_trait]
@@ -246,15 +265,19 @@ impl Table for MySqlOutbox {
     }
 
     async fn note(&self, setbacks: &[Setback]) -> Result<(), Failure> {
-        let values = setbacks.iter().map(|Setback { number, reason, is_counted, is_aside }| {
-            (u32::from(*is_counted), reason, *is_aside, *number)
-        });
-        let mut connection = self.connection().await?;
-        // One commit for all rows, because each commit waits for the disk.
-        let mut tx =
-            connection.start_transaction(TxOpts::default()).await.map_err(|error| self.failure(&error))?;
-        tx.exec_batch(NOTE, values).await.map_err(|error| self.failure(&error))?;
-        tx.commit().await.map_err(|error| self.failure(&error))
+        self.write_setbacks(setbacks.iter().map(|setback| (setback.clone(), None)).collect()).await
+    }
+
+    async fn remove_by_id(&self, rows: &[(i64, String)]) -> Result<(), Failure> {
+        remove_by_id(self, rows).await
+    }
+
+    async fn keep_by_id(&self, rows: &[(i64, String)]) -> Result<(), Failure> {
+        kept::keep_by_id(self, rows).await
+    }
+
+    async fn note_by_id(&self, setbacks: &[(Setback, String)]) -> Result<(), Failure> {
+        self.write_setbacks(setbacks.iter().cloned().map(|(setback, id)| (setback, Some(id))).collect()).await
     }
 
     async fn disconnect(&self) {

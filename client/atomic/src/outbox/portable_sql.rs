@@ -1,7 +1,7 @@
 //! Interface for statements that are nearly the same in all kinds of databases: those of kept messages and the journal.
 
 use super::kept::KEPT_END;
-use super::table::{IS_UNSENT, KeyRows, Table};
+use super::table::{IS_UNSENT, KeyRows, Table, without_ids};
 use crate::resource::Failure;
 use async_trait::async_trait;
 use std::collections::BTreeMap;
@@ -92,6 +92,25 @@ pub(super) async fn key_rows(
         (row.text(0).to_owned(), KeyRows { first: row.number(1), count: row.number(2).unsigned_abs() })
     };
     Ok(table.select(&query, &keys).await?.iter().map(of_key).collect())
+}
+
+/// Implements [`Table::remove_by_id`].
+pub(super) async fn remove_by_id(table: &dyn PortableSql, rows: &[(i64, String)]) -> Result<(), Failure> {
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let (condition, ids) = id_condition(table.dialect(), rows);
+    table.change(&format!("DELETE FROM oarlock_outbox WHERE {condition}"), &ids).await.map(drop)
+}
+
+/// Returns the SQL condition for the rows that have these numbers and message ids, and its parameters.
+pub(super) fn id_condition(dialect: &SqlDialect, rows: &[(i64, String)]) -> (String, Vec<SqlParameter>) {
+    let cases: Vec<String> =
+        rows.iter().map(|(number, _)| format!("WHEN {number} THEN {} = ?", dialect.id)).collect();
+    // The list of numbers lets the database use the primary key.
+    let condition =
+        format!("number IN ({}) AND CASE number {} END", number_list(&without_ids(rows)), cases.join(" "));
+    (condition, rows.iter().map(|(_, id)| SqlParameter::Text(id.clone())).collect())
 }
 
 /// Formats numbers as a list for SQL. As parameters, they would need a separate prepared statement for each number of

@@ -1,7 +1,9 @@
 //! Outbox in a PostgreSQL database.
 
 use super::kept::{self, KEPT_END};
-use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow, key_rows, refuse_replica};
+use super::portable_sql::{
+    PortableSql, SqlDialect, SqlParameter, SqlRow, key_rows, refuse_replica, remove_by_id,
+};
 use super::table::{
     EntryFilter, IS_NEW, IS_TRIED, IS_UNSENT, KeyRows, OutboxEntry, PAGE_BYTES, RIGHTS, Refusal, Row,
     Setback, Table, limit, message, no_right, no_table,
@@ -66,7 +68,8 @@ const REMOVE: &str = "DELETE FROM oarlock_outbox WHERE number = ANY ($1)";
 const REFUSE: &str =
     "UPDATE oarlock_outbox SET attempts = attempts + 1, reason = $2, aside = $3 WHERE number = $1";
 const NOTE: &str = "UPDATE oarlock_outbox AS o SET attempts = o.attempts + n.counted, reason = n.reason, aside = n.aside \
-    FROM unnest($1, $2, $3, $4) AS n (number, counted, reason, aside) WHERE o.number = n.number";
+    FROM unnest($1, $2, $3, $4, $5) AS n (number, counted, reason, aside, id) \
+    WHERE o.number = n.number AND (n.id IS NULL OR o.id = n.id)";
 const REFUSED: &str = "SELECT number, id, topic, attempts, coalesce(reason, ''), aside FROM oarlock_outbox \
     WHERE attempts > 0 ORDER BY number LIMIT $1";
 const REVIVE: &str =
@@ -222,6 +225,23 @@ impl PostgresOutbox {
         }
         Ok(others)
     }
+
+    /// Records setbacks. A setback with a message id changes only a row with that id.
+    async fn write_setbacks(&self, setbacks: Vec<(Setback, Option<String>)>) -> Result<(), Failure> {
+        let numbers: Vec<i64> = setbacks.iter().map(|(setback, _)| setback.number).collect();
+        let counted: Vec<i32> = setbacks.iter().map(|(setback, _)| i32::from(setback.is_counted)).collect();
+        let reasons: Vec<&str> = setbacks.iter().map(|(setback, _)| setback.reason.as_str()).collect();
+        let aside: Vec<bool> = setbacks.iter().map(|(setback, _)| setback.is_aside).collect();
+        let ids: Vec<Option<&str>> = setbacks.iter().map(|(_, id)| id.as_deref()).collect();
+        let values: [(&(dyn ToSql + Sync), Type); 5] = [
+            (&numbers, Type::INT8_ARRAY),
+            (&counted, Type::INT4_ARRAY),
+            (&reasons, Type::TEXT_ARRAY),
+            (&aside, Type::BOOL_ARRAY),
+            (&ids, Type::TEXT_ARRAY),
+        ];
+        self.execute(NOTE, &values).await.map(|_| ())
+    }
 }
 
 #[async_trait]
@@ -296,17 +316,19 @@ impl Table for PostgresOutbox {
     }
 
     async fn note(&self, setbacks: &[Setback]) -> Result<(), Failure> {
-        let numbers: Vec<i64> = setbacks.iter().map(|setback| setback.number).collect();
-        let counted: Vec<i32> = setbacks.iter().map(|setback| i32::from(setback.is_counted)).collect();
-        let reasons: Vec<&str> = setbacks.iter().map(|setback| setback.reason.as_str()).collect();
-        let aside: Vec<bool> = setbacks.iter().map(|setback| setback.is_aside).collect();
-        let values: [(&(dyn ToSql + Sync), Type); 4] = [
-            (&numbers, Type::INT8_ARRAY),
-            (&counted, Type::INT4_ARRAY),
-            (&reasons, Type::TEXT_ARRAY),
-            (&aside, Type::BOOL_ARRAY),
-        ];
-        self.execute(NOTE, &values).await.map(|_| ())
+        self.write_setbacks(setbacks.iter().map(|setback| (setback.clone(), None)).collect()).await
+    }
+
+    async fn remove_by_id(&self, rows: &[(i64, String)]) -> Result<(), Failure> {
+        remove_by_id(self, rows).await
+    }
+
+    async fn keep_by_id(&self, rows: &[(i64, String)]) -> Result<(), Failure> {
+        kept::keep_by_id(self, rows).await
+    }
+
+    async fn note_by_id(&self, setbacks: &[(Setback, String)]) -> Result<(), Failure> {
+        self.write_setbacks(setbacks.iter().cloned().map(|(setback, id)| (setback, Some(id))).collect()).await
     }
 
     async fn disconnect(&self) {

@@ -4,7 +4,7 @@ use super::relay::WhenRefused;
 use super::relay_state::UnrecordedAnswers;
 use super::relay_term::RelayTerm;
 use super::rules::RelayRule;
-use super::table::{HOLD_PREFIX, Refusal, Row, Setback};
+use super::table::{HOLD_PREFIX, Refusal, Row, Setback, without_ids};
 use crate::message::Message;
 use crate::resource::Failure;
 use bytes::Bytes;
@@ -73,14 +73,18 @@ impl RelayTerm {
         Ok(())
     }
 
-    async fn record_confirmed(&self, numbers: &[i64]) -> Result<(), Failure> {
-        match self.relay.keep {
-            Some(_) => self.relay.answer(self.relay.table.keep(numbers)).await?,
-            None => self.relay.answer(self.relay.table.remove(numbers)).await?,
-        }
+    async fn record_confirmed(&self, rows: &[(i64, String)]) -> Result<(), Failure> {
+        let table = &self.relay.table;
+        let numbers = without_ids(rows);
+        let write = match self.relay.keep {
+            Some(_) => table.keep_by_id(rows),
+            None if RelayRule::RecordById.holds() => table.remove_by_id(rows),
+            None => table.remove(&numbers),
+        };
+        self.relay.answer(write).await?;
 
         let mut state = self.state();
-        for number in numbers {
+        for number in &numbers {
             state.is_read_wanted |= state.sending.release(*number);
             state.is_read_wanted |= state.retries.forget(*number);
         }
@@ -96,10 +100,15 @@ impl RelayTerm {
 
         // The table comes first. If a key went on before its row was set aside there, a successor would send that row late.
         // Only a refusal sets a row aside there. A postponed row that holds its key may have been revived meanwhile.
-        let written: Vec<Setback> =
-            setbacks.iter().filter(|setback| setback.is_counted || !setback.is_aside).cloned().collect();
+        let ids = rows.iter().map(|unsent| unsent.row.message.id.clone());
+        let written: Vec<(Setback, String)> = setbacks
+            .iter()
+            .cloned()
+            .zip(ids)
+            .filter(|(setback, _)| setback.is_counted || !setback.is_aside)
+            .collect();
         if !written.is_empty() {
-            self.relay.answer(self.relay.table.note(&written)).await?;
+            self.relay.answer(self.relay.table.note_by_id(&written)).await?;
         }
 
         let now = self.now();

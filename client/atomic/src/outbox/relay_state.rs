@@ -62,8 +62,8 @@ impl Outage {
 
 /// Answers of the broker that the table does not know yet.
 pub(super) struct UnrecordedAnswers {
-    /// Numbers of the confirmed rows, in the order of their confirmations.
-    pub(super) confirmed: Vec<i64>,
+    /// Numbers and ids of the confirmed rows, in the order of their confirmations.
+    pub(super) confirmed: Vec<(i64, String)>,
     pub(super) unsent: Vec<UnsentRow>,
     since: Instant,
 }
@@ -295,7 +295,7 @@ impl RelayState {
             // The broker has the message, so the next one of its key may go at once.
             Publication::Confirmed => {
                 self.is_read_wanted |= self.sending.confirm(&attempt);
-                self.add_answer(now).confirmed.push(attempt.row.number);
+                self.add_answer(now).confirmed.push((attempt.row.number, attempt.row.message.id));
                 return;
             }
             Publication::Postponed { reason } => (reason, false),

@@ -32,6 +32,9 @@ pub(super) enum RelayRule {
     /// A relay forgets a row whose number belongs to another key, after the table was restored or truncated. Otherwise
     /// it would take the new row for one that it has, and send that row's successor.
     NoticeReusedNumbers,
+    /// An answer changes a row only if the row still has the message's id. Otherwise, after a restore or a truncation,
+    /// it would remove or set aside a new row with the same number.
+    RecordById,
     /// A relay notices that an operator has revived or discarded a row that held its key.
     WatchHolds,
 }

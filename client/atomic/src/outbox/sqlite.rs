@@ -1,7 +1,7 @@
 //! Outbox in a SQLite file.
 
 use super::kept::{self, KEPT_END};
-use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow, key_rows};
+use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow, key_rows, remove_by_id};
 use super::table::{
     EntryFilter, IS_NEW, IS_TRIED, IS_UNSENT, KeyRows, OutboxEntry, Refusal, Row, Setback, Table, limit,
     message, no_table, page_query, without_keys,
@@ -10,7 +10,7 @@ use crate::local::sqlite_failure as failure;
 use crate::resource::{Failure, Problem};
 use async_trait::async_trait;
 use rusqlite::types::{Value, ValueRef};
-use rusqlite::{Connection, OpenFlags, params, params_from_iter};
+use rusqlite::{Connection, OpenFlags, OptionalExtension, TransactionBehavior, params, params_from_iter};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -36,6 +36,7 @@ const CREATE: &str = "CREATE TABLE IF NOT EXISTS oarlock_outbox (
 const TABLE: &str = "SELECT count(*) FROM sqlite_master WHERE type = 'table' AND name = 'oarlock_outbox'";
 /// Expression that reads a body. A body that was inserted as text is returned as its bytes.
 const BODY: &str = "CAST(o.body AS blob)";
+const ID: &str = "SELECT id FROM oarlock_outbox WHERE number = ?";
 const REMOVE: &str = "DELETE FROM oarlock_outbox WHERE number = ?";
 const REFUSE: &str =
     "UPDATE oarlock_outbox SET attempts = attempts + 1, reason = ?, aside = ? WHERE number = ?";
@@ -150,6 +151,24 @@ impl SqliteOutbox {
         })
         .await
     }
+
+    /// Records setbacks. A setback with a message id changes only a row with that id.
+    async fn write_setbacks(&self, setbacks: Vec<(Setback, Option<String>)>) -> Result<(), Failure> {
+        self.with(move |file| {
+            // A transaction that begins with a read would not wait for the lock of its first write.
+            let tx = file.transaction_with_behavior(TransactionBehavior::Immediate)?;
+            for (Setback { number, reason, is_counted, is_aside }, id) in setbacks {
+                // SQL cannot compare the ids, because the relay knows an id with invalid UTF-8 only as `text` returns it.
+                let stored = tx.query_row(ID, [number], |row| row.get_ref(0).map(text)).optional()?;
+                if id.is_some() && id != stored {
+                    continue;
+                }
+                tx.execute(NOTE, params![u32::from(is_counted), reason, is_aside, number])?;
+            }
+            tx.commit()
+        })
+        .await
+    }
 }
 
 #[async_trait]
@@ -217,15 +236,19 @@ impl Table for SqliteOutbox {
     }
 
     async fn note(&self, setbacks: &[Setback]) -> Result<(), Failure> {
-        let setbacks = setbacks.to_vec();
-        self.with(move |file| {
-            let tx = file.transaction()?;
-            for Setback { number, reason, is_counted, is_aside } in setbacks {
-                tx.execute(NOTE, params![u32::from(is_counted), reason, is_aside, number])?;
-            }
-            tx.commit()
-        })
-        .await
+        self.write_setbacks(setbacks.iter().map(|setback| (setback.clone(), None)).collect()).await
+    }
+
+    async fn remove_by_id(&self, rows: &[(i64, String)]) -> Result<(), Failure> {
+        remove_by_id(self, rows).await
+    }
+
+    async fn keep_by_id(&self, rows: &[(i64, String)]) -> Result<(), Failure> {
+        kept::keep_by_id(self, rows).await
+    }
+
+    async fn note_by_id(&self, setbacks: &[(Setback, String)]) -> Result<(), Failure> {
+        self.write_setbacks(setbacks.iter().cloned().map(|(setback, id)| (setback, Some(id))).collect()).await
     }
 
     async fn wait(&self, most: Duration) {
@@ -389,5 +412,13 @@ mod tests {
 
         let entries = table.list(EntryFilter::All, 0, 9).await.unwrap();
         assert!(entries.iter().map(|entry| &entry.key).eq(rows.iter().map(|row| &row.message.key)));
+
+        let setback = Setback { number: 1, reason: String::new(), is_counted: true, is_aside: true };
+        table.note_by_id(&[(setback, rows[0].message.id.clone())]).await.unwrap();
+        assert_eq!(
+            table.list(EntryFilter::Aside, 0, 9).await.unwrap().len(),
+            1,
+            "an invalid id is set aside"
+        );
     }
 }

@@ -235,6 +235,24 @@ pub trait Table: Send + Sync {
         Ok(())
     }
 
+    /// Removes sent rows like [`remove`](Self::remove), given as number and message id. Atomically leaves out rows that
+    /// have another id: a restored or truncated table uses its numbers again. By default, ignores the ids.
+    async fn remove_by_id(&self, rows: &[(i64, String)]) -> Result<(), Failure> {
+        self.remove(&without_ids(rows)).await
+    }
+
+    /// Marks rows as sent like [`keep`](Self::keep), but only those that still have the given message id. By default,
+    /// ignores the ids.
+    async fn keep_by_id(&self, rows: &[(i64, String)]) -> Result<(), Failure> {
+        self.keep(&without_ids(rows)).await
+    }
+
+    /// Records setbacks like [`note`](Self::note), but only in rows that still have the given message id. By default,
+    /// ignores the ids.
+    async fn note_by_id(&self, setbacks: &[(Setback, String)]) -> Result<(), Failure> {
+        self.note(&without_ids(setbacks)).await
+    }
+
     /// Waits until there may be new rows, at most for `most`.
     async fn wait(&self, most: Duration);
 
@@ -278,6 +296,11 @@ pub trait Table: Send + Sync {
     async fn check(&self) -> Result<Vec<Problem>, Failure> {
         Ok(Vec::new())
     }
+}
+
+/// Returns numbers or setbacks without their message ids.
+pub(super) fn without_ids<T: Clone>(pairs: &[(T, String)]) -> Vec<T> {
+    pairs.iter().map(|(value, _)| value.clone()).collect()
 }
 
 fn cannot_keep() -> Failure {

@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable;
 use oarlock_atomic::Failure;
 use oarlock_atomic::message::Message;
 use oarlock_atomic::outbox::{
-    self, Broker, EntryFilter, KeyRows, MySqlOutbox, PostgresOutbox, Publication, Refusal, Relay,
+    self, Broker, EntryFilter, KeyRows, MySqlOutbox, PostgresOutbox, Publication, Refusal, Relay, Setback,
     SqliteOutbox, Table, WhenRefused,
 };
 use oarlock_atomic::postgres::PostgresConnector;
@@ -181,6 +181,27 @@ fn large_rows() -> Vec<Message> {
     vec![Message::new("orders", vec![b'x'; 7 << 20]); 5]
 }
 
+/// Tests that the answer to a message does not change another message that has its number now, as after a restore.
+async fn spares_rows_with_other_ids(table: impl Table) {
+    let rows = table.page(i64::MIN, &[], 9).await.unwrap();
+    // In each batch, the second row has another id: that of the first.
+    let batch = |own: usize| [own, 3].map(|index| (rows[index].number, rows[own].message.id.clone()));
+    let set_aside =
+        |(number, id)| (Setback { number, reason: "no".to_owned(), is_counted: true, is_aside: true }, id);
+    table.remove_by_id(&batch(0)).await.unwrap();
+    table.keep_by_id(&batch(1)).await.unwrap();
+    table.note_by_id(&batch(2).map(set_aside)).await.unwrap();
+
+    assert_eq!(table.page(i64::MIN, &[], 9).await.unwrap(), rows[3..]);
+    let left = table.list(EntryFilter::All, i64::MIN, 9).await.unwrap();
+    let left: Vec<_> = left.iter().map(|entry| (entry.number, entry.attempts, entry.is_aside)).collect();
+    assert_eq!(left, [(rows[2].number, 1, true), (rows[3].number, 0, false)]);
+}
+
+fn rows_with_ids() -> [Message; 4] {
+    ["it's", "why?", "größe \\ €", "IT'S"].map(|id| Message::new("orders", "").id(id))
+}
+
 /// Puts messages into an outbox, with a transaction of any driver.
 macro_rules! insert {
     ($tx:expr, $messages:expr) => {{
@@ -218,7 +239,9 @@ async fn postgresql_sends_each_key_in_order() {
     lists_what_waits(table.clone()).await;
     client.batch_execute("DELETE FROM oarlock_outbox").await.unwrap();
     insert!(client.transaction().await.unwrap(), large_rows()).commit().await.unwrap();
-    reads_no_more_than_it_can_hold(table).await;
+    reads_no_more_than_it_can_hold(table.clone()).await;
+    insert!(client.transaction().await.unwrap(), rows_with_ids()).commit().await.unwrap();
+    spares_rows_with_other_ids(table).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -251,7 +274,9 @@ async fn sends_each_key_in_order(pool: mysql_async::Pool, server: &str) {
     lists_what_waits(table.clone()).await;
     pool.get_conn().await.unwrap().query_drop("DELETE FROM oarlock_outbox").await.unwrap();
     insert!(begin().await, large_rows()).commit().await.unwrap();
-    reads_no_more_than_it_can_hold(table).await;
+    reads_no_more_than_it_can_hold(table.clone()).await;
+    insert!(begin().await, rows_with_ids()).commit().await.unwrap();
+    spares_rows_with_other_ids(table).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -272,7 +297,9 @@ async fn sqlite_sends_each_key_in_order() {
     lists_what_waits(table.clone()).await;
     file.execute_batch("DELETE FROM oarlock_outbox").unwrap();
     insert!(file.transaction().unwrap(), large_rows()).commit().unwrap();
-    reads_no_more_than_it_can_hold(table).await;
+    reads_no_more_than_it_can_hold(table.clone()).await;
+    insert!(file.transaction().unwrap(), rows_with_ids()).commit().unwrap();
+    spares_rows_with_other_ids(table).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -114,6 +114,12 @@ fn caught_taking_a_reused_number_for_its_earlier_row() {
 
 #[test]
 #[ignore = "takes long"]
+fn caught_removing_a_new_row_with_a_confirmed_number() {
+    caught(RelayRule::RecordById, OutboxScenario::TroubledKeys, "arrival");
+}
+
+#[test]
+#[ignore = "takes long"]
 fn caught_a_hold_that_outlives_its_cause() {
     caught(RelayRule::TryHeldAtStart, OutboxScenario::Faults, "arrival");
 }

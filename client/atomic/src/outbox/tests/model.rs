@@ -1,6 +1,7 @@
 //! World of the simulated relay: the table, the receiver and the time, with the checks of the order.
 
 use crate::message::Message;
+use crate::outbox::rules::RelayRule;
 use crate::outbox::table::HOLD_PREFIX;
 use crate::outbox::{OutboxEntry, Publication, Row, Setback, WhenRefused};
 use crate::resource::Failure;
@@ -61,6 +62,8 @@ pub(super) struct OutboxModel {
     /// Committed messages by their ids, which count up.
     pub(super) messages: BTreeMap<i64, MessageHistory>,
     pub(super) is_repaired: bool,
+    /// True if the relay's table has only the methods without a default.
+    pub(super) is_table_minimal: bool,
     /// Time that the receiver needs for an answer.
     pub(super) latency: Duration,
     pub(super) start: Instant,
@@ -77,6 +80,7 @@ impl OutboxModel {
             truncated_at: 0,
             messages: BTreeMap::new(),
             is_repaired: false,
+            is_table_minimal: false,
             latency,
             start: Instant::now(),
             elapsed: Duration::ZERO,
@@ -118,6 +122,11 @@ impl OutboxModel {
         self.table.clear();
         self.messages.values_mut().for_each(|history| history.is_discarded = true);
         self.truncated_at = last_id;
+    }
+
+    /// Returns whether the row with this number has this message id.
+    pub(super) fn has_row(&self, number: i64, id: &str) -> bool {
+        self.table.get(&number).is_some_and(|entry| entry.id == id)
     }
 
     fn history_of_row(&mut self, number: i64) -> &mut MessageHistory {
@@ -223,9 +232,13 @@ impl OutboxModel {
     /// Lets the receiver react to a message.
     pub(super) fn receive(&mut self, id: i64) -> Publication {
         let history = &self.messages[&id];
+        // A confirmation of a truncated row makes a minimal table remove the row that has the number now. Without
+        // `NoticeReusedNumbers`, it ends the run with a failed assertion of the relay, before the order is violated.
+        let spares_new_rows = !self.is_table_minimal && RelayRule::NoticeReusedNumbers.holds();
         match history.trouble {
-            // Tables remove rows by their numbers, so a confirmation could remove the row that has the number now.
-            _ if id <= self.truncated_at => return Publication::Postponed { reason: "gone".to_owned() },
+            _ if !spares_new_rows && id <= self.truncated_at => {
+                return Publication::Postponed { reason: "gone".to_owned() };
+            }
             _ if self.is_repaired => {}
             MessageTrouble::None => {}
             MessageTrouble::PostponedOnce if history.offers.len() > 1 => {}

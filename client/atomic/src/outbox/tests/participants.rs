@@ -193,10 +193,25 @@ implement_table!(ModelAccess, std::convert::identity, {
         Ok(rows)
     }
 
-    async fn note(&self, setbacks: &[Setback]) -> Result<(), Failure> {
+    async fn remove_by_id(&self, rows: &[(i64, String)]) -> Result<(), Failure> {
+        let rows = rows.to_vec();
+        self.call(WRITES, move |model| {
+            model.table.retain(|number, entry| !rows.contains(&(*number, entry.id.clone())))
+        })
+        .await
+    }
+
+    async fn note_by_id(&self, setbacks: &[(Setback, String)]) -> Result<(), Failure> {
         let setbacks = setbacks.to_vec();
         let relay = self.1;
-        self.call(WRITES, move |model| setbacks.iter().for_each(|setback| model.note(setback, relay))).await
+        self.call(WRITES, move |model| {
+            for (setback, id) in setbacks {
+                if model.has_row(setback.number, &id) {
+                    model.note(&setback, relay);
+                }
+            }
+        })
+        .await
     }
 
     async fn list(&self, filter: EntryFilter, after: i64, most: usize) -> Result<Vec<OutboxEntry>, Failure> {

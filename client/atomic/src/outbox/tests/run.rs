@@ -54,7 +54,6 @@ pub(super) struct OutboxRun {
     scenario: OutboxScenario,
     scheduler: Scheduler<OutboxModel>,
     access: ModelAccess,
-    is_table_minimal: bool,
     /// Values of `when_refused`, of which each relay draws one.
     settings: &'static [Option<WhenRefused>],
     requests_max: Option<NonZeroUsize>,
@@ -89,11 +88,11 @@ impl Simulation for OutboxRun {
         };
         let latency = if scenario == OutboxScenario::Backlog { SECOND / 5 } else { Duration::ZERO };
         let world = WorldHandle::new(OutboxModel::new(latency));
+        world.lock().model.is_table_minimal = is_table_minimal;
         Self {
             scenario,
             access: ModelAccess(world.clone(), RelayIdentity { term: 0, when_refused: None }),
             scheduler: Scheduler::new(seed, world, 1, |world| describe(&world.model)),
-            is_table_minimal,
             settings,
             requests_max: NonZeroUsize::new(4).filter(|_| !takes_batches),
             limits,
@@ -313,7 +312,7 @@ impl OutboxRun {
         let when_refused = *self.settings.choose(&mut self.scheduler.random).expect("no list is empty");
         let identity = RelayIdentity { term: self.model(|model| model.term), when_refused };
         let access = ModelAccess(self.access.0.clone(), identity);
-        let table: Arc<dyn Table> = if self.is_table_minimal {
+        let table: Arc<dyn Table> = if self.model(|model| model.is_table_minimal) {
             Arc::new(MinimalTable(access.clone()))
         } else {
             Arc::new(access.clone())
