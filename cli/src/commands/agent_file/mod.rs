@@ -420,7 +420,11 @@ mod tests {
                 "bank.reply_timeout = \"5s\"\n            backends.shop.shim",
                 "shim, idempotent and plain",
             ),
-            ("listen =", "earlier_programs.1 = \"http://127.0.0.1:9101\"\n            listen =", "must name versions below 1"),
+            (
+                "listen =",
+                "earlier_programs.1 = \"http://127.0.0.1:9101\"\n            listen =",
+                "must name versions below 1",
+            ),
             (
                 "listen =",
                 "listen_tls = { cert = \"/nowhere/a.crt\", key = \"b\" }\n            listen =",
