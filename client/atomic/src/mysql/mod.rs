@@ -59,8 +59,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 const CONTROL_CONNECTIONS_MAX: usize = 16;
 /// Settings of Oarlock's own connections. If `autocommit` is off in the server's configuration, the first query would
 /// open a transaction that never ends. In a time zone with daylight saving time, the server's clock is ambiguous for an
-/// hour each autumn.
-const CONTROL_SETTINGS: &str = "SET SESSION autocommit = 1, time_zone = '+00:00'";
+/// hour each autumn. The driver's character set can lack the characters of four bytes, which would be read as `?`.
+const CONTROL_SETTINGS: &str = "SET NAMES utf8mb4, SESSION autocommit = 1, time_zone = '+00:00'";
 /// Query whether the server is read-only. Newer versions return `OFF`, others 0.
 const IS_READ_ONLY: &str = "SELECT concat(@@global.read_only) NOT IN ('0', 'OFF')";
 /// Interval between two looks at the replication status, which costs more than a look at `read_only`.

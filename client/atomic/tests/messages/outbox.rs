@@ -199,7 +199,7 @@ async fn spares_rows_with_other_ids(table: impl Table) {
 }
 
 fn rows_with_ids() -> [Message; 4] {
-    ["it's", "why?", "größe \\ €", "IT'S"].map(|id| Message::new("orders", "").id(id))
+    ["it's", "why?", "größe \\ 📦", "IT'S"].map(|id| Message::new("orders", "").id(id))
 }
 
 /// Puts messages into an outbox, with a transaction of any driver.
@@ -275,7 +275,9 @@ async fn sends_each_key_in_order(pool: mysql_async::Pool, server: &str) {
     pool.get_conn().await.unwrap().query_drop("DELETE FROM oarlock_outbox").await.unwrap();
     insert!(begin().await, large_rows()).commit().await.unwrap();
     reads_no_more_than_it_can_hold(table.clone()).await;
-    insert!(begin().await, rows_with_ids()).commit().await.unwrap();
+    let mut in_full_unicode = begin().await;
+    in_full_unicode.query_drop("SET NAMES utf8mb4").await.unwrap();
+    insert!(in_full_unicode, rows_with_ids()).commit().await.unwrap();
     spares_rows_with_other_ids(table).await;
 }
 
