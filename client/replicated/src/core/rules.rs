@@ -16,6 +16,7 @@ pub(crate) enum ReplicaRule {
     /// changed handler would make it again under another number.
     AttemptFirst,
     /// The attempt of a transaction is in the log before the transaction begins, for the same reason.
+    #[cfg(any(test, feature = "postgres", feature = "mysql", feature = "sqlite"))]
     TransactionFirst,
     /// An outcome is in the log before the handler gets it. Otherwise a replay could get another one.
     OutcomeFirst,
