@@ -191,17 +191,17 @@ fn ends_of_sessions_that_hold_much_take_turns_and_other_writes_overtake_them() {
         close.weight.cost = cost;
         close
     };
-    for conn in 1..=5 {
+    for conn in 11..=15 {
         writes.add(close(conn, 1_000), 0).expect("there is room");
     }
     writes.add(write(Origin { conn: 6, tag: 1 }), 0).expect("there is room");
     writes.add(close(7, 0), 0).expect("there is room");
     let queued = |writes: &PendingWrites| Vec::from_iter(writes.queued.iter().map(|write| write.client));
-    assert_eq!(queued(&writes), [1, 2, 6, 7]);
+    assert_eq!(queued(&writes), [11, 12, 6, 7]);
 
     writes.mark_handed_out(2, 4);
     apply(&mut writes, 2, 1..=4);
-    assert_eq!(queued(&writes), [3, 4]);
+    assert_eq!(queued(&writes), [13, 14]);
 }
 
 #[test]
