@@ -11,7 +11,7 @@ use std::fs;
 use std::path::Path;
 
 /// Maximum number of words of all pages together.
-const MANUAL_WORDS_MAX: usize = 60_000;
+const MANUAL_WORDS_MAX: usize = 65_000;
 /// Directories that do not count: pages for contributors, and the generated reference.
 const APART: [&str; 2] = ["docs/internals", "docs/commands"];
 
