@@ -15,6 +15,7 @@ use oarlock_state::machine::range_delete::RangeDeleteCheck;
 use oarlock_state::{Mutation, RemovalScan};
 use oarlock_types::command::KeyRange;
 use oarlock_types::event::Keyspace;
+use oarlock_types::tree::{TreeOp, ZooKeeperOp};
 use oarlock_types::{Command, Proposal};
 
 /// Divisor of the records of a round, for a step of a check or a scan. All members scan at the same time, so a write waits for
@@ -202,9 +203,16 @@ impl Applier {
 
 /// Returns true if a write need not happen once its client has given up.
 fn may_be_dropped(proposal: &Proposal, origin: Origin) -> bool {
-    // Later writes of a session depend on earlier ones.
-    let Proposal { command: Command::Txn(txn), request: None, .. } = proposal else { return false };
-    // Doors clean up with single calls that nobody awaits. Those never compare a range.
-    origin.conn != SINGLE_CALLS
-        || txn.compare.iter().any(|compare| matches!(compare.range, KeyRange::Span { .. }))
+    match &proposal.command {
+        // The state rejects the connection's later writes, as it does behind any refused one.
+        Command::ZooKeeper(ZooKeeperOp::Write { op: TreeOp::Multi(_), .. }) => true,
+        // Later writes of a session depend on earlier ones.
+        Command::Txn(_) if proposal.request.is_some() => false,
+        // Doors clean up with single calls that nobody awaits. Those never compare a range.
+        Command::Txn(txn) if origin.conn == SINGLE_CALLS => {
+            txn.compare.iter().any(|compare| matches!(compare.range, KeyRange::Span { .. }))
+        }
+        Command::Txn(_) => true,
+        _ => false,
+    }
 }

@@ -5,6 +5,9 @@ use crate::client_room::ClientRoom;
 use crate::options::CoreOptions;
 use crate::request::{Certainty, Consistency, MemberRequest, Origin, Refusal, WriteRequest};
 use oarlock_types::command::{KeyRange, KvOp, KvTxn, RangeQuery};
+use oarlock_types::tree::acl::Identities;
+use oarlock_types::tree::op::ANY_VERSION;
+use oarlock_types::tree::{TreeOp, ZooKeeperOp};
 use oarlock_types::{Command, Query};
 use std::sync::Arc;
 
@@ -67,7 +70,10 @@ fn large_reads_without_room_hold_up_no_others_and_end() {
 fn cancelled_requests_are_not_executed() {
     let mut cluster = with_keys(|options| options.room = Arc::new(FixedRoom));
     let revision = cluster.revision(1);
-    for request in [list(), MemberRequest::Write(WriteRequest::of(delete(0)))] {
+    let op = TreeOp::Multi(vec![TreeOp::Delete { path: "/gone".into(), version: ANY_VERSION }; 100]);
+    let multi = Command::ZooKeeper(ZooKeeperOp::Write { identities: Identities::default(), op });
+    let writes = [delete(0), multi].map(|command| MemberRequest::Write(WriteRequest::of(command)));
+    for request in writes.into_iter().chain([list()]) {
         let origin = cluster.ask(1, GONE, request);
         cluster.settle();
         assert_eq!(refusal(cluster.reply(1, origin)), Refusal::cancelled());
