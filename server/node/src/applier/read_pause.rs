@@ -10,7 +10,7 @@ use oarlock_types::pool::PoolQuery;
 /// Duration of a round from which a pause follows, in microseconds.
 const SLOW_ROUND_US: u64 = 5_000;
 /// Longest pause, in microseconds. No pause is longer than the round before it.
-const PAUSE_MAX_US: u64 = 25_000;
+const PAUSE_MAX_US: u64 = 100_000;
 
 /// State of the pauses. Times are microseconds on the monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn only_a_slow_round_is_followed_by_a_pause_and_that_ends() {
-        for (round_us, end_us) in [(4_000, None), (10_000, Some(20_000)), (900_000, Some(925_000))] {
+        for (round_us, end_us) in [(4_000, None), (10_000, Some(20_000)), (900_000, Some(1_000_000))] {
             let mut pause = ReadPause::Measuring(0);
             pause.advance(round_us);
             pause.advance(round_us + 1);
