@@ -25,6 +25,9 @@ type carelessLoad interface {
 // requestSender sends the request with a number, and waits for its answer. Streams stay open until the context ends.
 type requestSender func(ctx context.Context, number int) error
 
+// sendBufferBytes limits what a careless client's socket holds before the member reads it.
+const sendBufferBytes = 128 << 10
+
 // shapesThatSucceed have only ordinary requests, so a member must not refuse them all.
 var shapesThatSucceed = []loadShape{manyAtOnce, endingTogether}
 
@@ -254,6 +257,8 @@ func (c *carelessClient) dial(ctx context.Context, address string) (net.Conn, er
 	}
 	// Closed sockets would otherwise use up the machine's ports.
 	socket.(*net.TCPConn).SetLinger(0)
+	// With the system's own buffers, the client would copy a gigabyte that no member reads, on the members' processors.
+	socket.(*net.TCPConn).SetWriteBuffer(sendBufferBytes)
 	context.AfterFunc(c.ctx, func() { socket.Close() })
 	return slowSocket{socket, &c.stalled}, nil
 }
