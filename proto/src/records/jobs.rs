@@ -1,4 +1,4 @@
-//! The status of a job of `oarlock once`. It exists only while the job has a problem, or must succeed regularly.
+//! The status of a job of `oarlock once`. It exists only while the job runs, has a problem, or must succeed regularly.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,25 @@ pub struct JobStatus {
     pub due_unix_ms: Option<u64>,
     /// Time after which the status does not count, and may be deleted; `None` for a job that is due at some time.
     pub expires_unix_ms: Option<u64>,
+    /// The latest run, until it has reported its end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unfinished: Option<UnfinishedRun>,
+}
+
+/// A run that has begun. It has crashed if its session no longer exists, which only readers can notice.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnfinishedRun {
+    /// Name of the run.
+    pub name: String,
+    /// Session of its runner.
+    pub session: u64,
+}
+
+impl UnfinishedRun {
+    /// Returns the job's problem once the session has ended.
+    pub fn crash(&self) -> String {
+        format!("{} has crashed or lost its lock", self.name)
+    }
 }
 
 impl JobStatus {

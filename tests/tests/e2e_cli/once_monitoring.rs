@@ -45,6 +45,15 @@ async fn every_problem_of_a_job_shows_until_its_next_success() {
     assert_eq!(once(&oarlock, "app/b/2 --max-time 100ms", "sleep 600").0, 124);
     expect_finding(&cluster, "job-failing", "time limit");
 
+    let mut crashing = oarlock.command(&["once", "app/b/crash", "--ttl", "5s", "--", "sleep", "600"]);
+    let mut crashing = oarlock.start(&mut crashing);
+    eventually_blocking("it runs", || {
+        oarlock.run(&["get", "/oarlock/jobs/app/b"]).out.contains("app/b/crash")
+    });
+    crashing.kill().and_then(|()| crashing.wait()).expect("a child");
+    expect_finding(&cluster, "job-failing", "app/b/crash has crashed");
+    assert!(page(&cluster, "/console/work").contains("has crashed"));
+
     let (code, printed) = once(&oarlock, "app/b/3 -q --grace 100ms", "sleep 600 &");
     assert!(code == 0 && printed.contains("cut off"), "{printed}");
     expect_finding(&cluster, "job-failing", "cut off");

@@ -4,7 +4,7 @@ use super::OnceJob;
 use crate::text::shell_word;
 use oarlock_client::wire::ErrorCode;
 use oarlock_client::{Error, compare, key, op};
-use oarlock_proto::records::jobs::{JOBS_PREFIX, JobStatus};
+use oarlock_proto::records::jobs::{JOBS_PREFIX, JobStatus, UnfinishedRun};
 use std::time::Duration;
 
 /// Time for which a problem counts, unless the job is expected to succeed regularly. The job may never run again.
@@ -15,7 +15,7 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(5);
 /// News about a job.
 #[derive(Clone, Debug)]
 pub(super) enum JobEvent {
-    /// A run begins. That matters for the first one: it may hang.
+    /// A run begins. It may hang, or crash without another word.
     Started,
     Succeeded,
     /// A run has not done all its work. Contains a sentence without a full stop.
@@ -25,10 +25,6 @@ pub(super) enum JobEvent {
 /// Notes an event in the job's status. `now_ms` is the cluster's time.
 pub(super) async fn note(job: &OnceJob<'_>, event: &JobEvent, now_ms: u64) {
     let expects = job.args.expect_every.is_some();
-    if matches!(event, JobEvent::Started) && !expects {
-        return;
-    }
-
     let key = format!("{JOBS_PREFIX}{}", job.name.rsplit_once('/').map_or(job.name, |(job, _)| job));
     let reason = match tokio::time::timeout(WRITE_TIME_MAX, write(job, &key, event, now_ms)).await {
         Ok(Ok(())) => return,
@@ -42,11 +38,12 @@ pub(super) async fn note(job: &OnceJob<'_>, event: &JobEvent, now_ms: u64) {
 
 async fn write(job: &OnceJob<'_>, name: &str, event: &JobEvent, now_ms: u64) -> Result<(), Error> {
     let client = job.session.client();
+    let run = UnfinishedRun { name: job.name.to_owned(), session: job.session.id() };
     // Runs of one job may end at the same time, on several hosts.
     loop {
         let stored = client.get(name.to_owned()).await?;
         let before = stored.as_ref().map(|stored| serde_json::from_slice(&stored.value).unwrap_or_default());
-        let after = after_event(before.clone(), event, job.args.expect_every, now_ms);
+        let after = after_event(before.clone(), event, &run, job.args.expect_every, now_ms);
         if after == before {
             return Ok(());
         }
@@ -69,27 +66,39 @@ async fn write(job: &OnceJob<'_>, name: &str, event: &JobEvent, now_ms: u64) -> 
 fn after_event(
     before: Option<JobStatus>,
     event: &JobEvent,
+    run: &UnfinishedRun,
     expect_every: Option<Duration>,
     now_ms: u64,
 ) -> Option<JobStatus> {
     let later = |time: Duration| now_ms.saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     let before = before.unwrap_or_default();
 
+    // A run that is skipped reports a problem while another one still runs. A success ends every problem, also a crash.
+    let unfinished = match event {
+        JobEvent::Started => Some(run.clone()),
+        JobEvent::Succeeded => None,
+        JobEvent::Problem(_) => before.unfinished.clone().filter(|unfinished| unfinished != run),
+    };
+
     // Only a success moves the time at which the job is due. One without `--expect-every` ends the expectation.
     let still_due = before.due_unix_ms.or(expect_every.map(later));
     let (problem, due_unix_ms, at_unix_ms) = match event {
-        JobEvent::Started if before.due_unix_ms.is_some() => return Some(before),
-        JobEvent::Started => (before.problem, still_due, now_ms),
+        JobEvent::Started if before.has_problem(now_ms) => (before.problem, still_due, before.at_unix_ms),
+        JobEvent::Started => (String::new(), still_due, now_ms),
         JobEvent::Succeeded => (String::new(), Some(later(expect_every?)), now_ms),
         JobEvent::Problem(problem) => (problem.clone(), still_due, now_ms),
     };
     let expires_unix_ms = due_unix_ms.is_none().then(|| later(PROBLEM_LIFETIME));
-    Some(JobStatus { problem, at_unix_ms, due_unix_ms, expires_unix_ms })
+    Some(JobStatus { problem, at_unix_ms, due_unix_ms, expires_unix_ms, unfinished })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn run() -> UnfinishedRun {
+        UnfinishedRun { name: "job/1".into(), session: 7 }
+    }
 
     #[test]
     fn only_a_success_postpones_the_time_at_which_a_job_is_due() {
@@ -102,19 +111,20 @@ mod tests {
             (&JobEvent::Started, 200, "it failed", 110),
             (&JobEvent::Succeeded, 210, "", 310),
         ] {
-            status = after_event(status, event, every, now_ms);
+            status = after_event(status, event, &run(), every, now_ms);
             let status = status.as_ref().expect("the job is expected");
             assert_eq!(
                 (&*status.problem, status.due_unix_ms, status.expires_unix_ms),
                 (problem, Some(due), None)
             );
         }
-        assert_eq!(after_event(status, &JobEvent::Succeeded, None, 300), None);
+        assert_eq!(after_event(status, &JobEvent::Succeeded, &run(), None, 300), None);
     }
 
     #[test]
     fn the_problem_of_a_job_that_is_not_expected_ends_after_a_week() {
-        let status = after_event(None, &JobEvent::Problem("no".into()), None, 0).expect("it has a problem");
+        let status =
+            after_event(None, &JobEvent::Problem("no".into()), &run(), None, 0).expect("it has a problem");
         assert!(status.has_problem(604_799_999) && !status.has_problem(604_800_000));
     }
 }

@@ -4,6 +4,7 @@
 
 use super::folders::{FolderEntry, entries};
 use super::key::key_address;
+use super::sessions::session;
 use crate::address::page;
 use crate::error::PageResult;
 use crate::shim_records::{ShimCallKeys, can_be_settled};
@@ -15,8 +16,8 @@ use bytes::Bytes;
 use maud::{Markup, html};
 use oarlock_proto::records::jobs::{JOBS_PREFIX, JobStatus};
 use oarlock_proto::records::shim::OpenRecord;
-use oarlock_types::Revision;
 use oarlock_types::command::{KeyRange, KeyValue};
+use oarlock_types::{Rejection, Revision, SessionId};
 use serde_json::Value;
 
 /// Number of roots of each kind that are read.
@@ -347,7 +348,13 @@ impl WorkReader<'_> {
         self.is_partial |= reply.more;
 
         for KeyValue { key, value, .. } in reply.records {
-            let status: JobStatus = serde_json::from_slice(&value).unwrap_or_default();
+            let mut status: JobStatus = serde_json::from_slice(&value).unwrap_or_default();
+            if let Some(run) = &status.unfinished
+                && let Err(error) = session(&self.visit.probe(), SessionId(run.session), false).await
+                && matches!(error.rejection(), Some(Rejection::SessionNotFound { .. }))
+            {
+                status.problem = run.crash();
+            }
             let (urgency, since_ms) = match status.due_unix_ms {
                 Some(due_ms) if status.is_overdue(now_ms) => (WorkUrgency::Overdue, due_ms),
                 _ if status.has_problem(now_ms) => (WorkUrgency::Failing, status.at_unix_ms),

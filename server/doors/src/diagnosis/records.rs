@@ -9,11 +9,11 @@ use bytes::Bytes;
 use oarlock_findings::{JobFacts, RecordFacts, StuckKind, StuckWork, UncheckedPart};
 use oarlock_node::handle::Handle;
 use oarlock_node::request::Refusal;
-use oarlock_proto::records::jobs::{JOBS_PREFIX, JobStatus};
+use oarlock_proto::records::jobs::{JOBS_PREFIX, JobStatus, UnfinishedRun};
 use oarlock_proto::records::shim::OpenRecord;
-use oarlock_types::Query;
 use oarlock_types::command::{KeyRange, QueryReply, RangeQuery, RangeReply, successor};
 use oarlock_types::quota::{QuotaInfo, QuotaQuery};
+use oarlock_types::{Query, Rejection, SessionId};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::collections::BTreeMap;
@@ -194,7 +194,12 @@ impl RecordScan<'_> {
 
     async fn jobs(&mut self) -> Result<(), Refusal> {
         let shortened = |text: &str| text.chars().take(JOB_TEXT_CHARACTERS_MAX).collect::<String>();
-        for (name, status) in self.records::<JobStatus>(JOBS_PREFIX, "").await? {
+        for (name, mut status) in self.records::<JobStatus>(JOBS_PREFIX, "").await? {
+            if let Some(run) = &status.unfinished
+                && self.has_crashed(&name, run).await?
+            {
+                status.problem = run.crash();
+            }
             self.facts.jobs.push(JobFacts {
                 name: Some(shortened(&String::from_utf8_lossy(&name))),
                 problem: Some(shortened(&status.problem)).filter(|problem| !problem.is_empty()),
@@ -203,6 +208,23 @@ impl RecordScan<'_> {
             });
         }
         Ok(())
+    }
+
+    /// Returns whether a run of a job has lost its session without reporting its end.
+    async fn has_crashed(&mut self, job: &[u8], run: &UnfinishedRun) -> Result<bool, Refusal> {
+        self.pause += PAUSE_PER_READ;
+        let query = Query::Session { session: SessionId(run.session), want_attached: false };
+        match read_state(self.handle, query).await {
+            Err(Refusal::Rejected(Rejection::SessionNotFound { .. })) => {}
+            other => return other.map(|_| false),
+        }
+
+        // The run may have ended in order since its status was read.
+        let key = KeyRange::Key([JOBS_PREFIX.as_bytes(), job].concat().into());
+        let page = self.range(RangeQuery::of(key)).await?;
+        let status =
+            page.records.first().and_then(|one| serde_json::from_slice::<JobStatus>(&one.value).ok());
+        Ok(status.is_some_and(|status| status.unfinished.as_ref() == Some(run)))
     }
 
     /// Notes stuck work, if there is any. `times` has the start of each piece, if it is known.
