@@ -5,9 +5,7 @@
 /// Replaces the standard macro in this crate, which panics if standard error cannot be written. A full disk under a
 /// cron job's log must not stop the job.
 macro_rules! eprintln {
-    ($($part:tt)*) => {{
-        let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!("{}\n", format_args!($($part)*)));
-    }};
+    ($($part:tt)*) => { $crate::output::write_message(format_args!($($part)*)) };
 }
 
 mod args;
@@ -20,9 +18,11 @@ mod connection_flags;
 mod error;
 mod grant_advice;
 mod guard;
+mod interrupt;
 mod metrics;
 mod moment;
 mod output;
+mod output_queue;
 mod read_only;
 mod stop;
 mod table;
@@ -68,7 +68,8 @@ pub fn main() -> ExitCode {
         Ok(runtime) => runtime.block_on(boxed(arguments)),
         Err(error) => Err(CommandError::Local(format!("cannot start the runtime: {error}"))),
     };
-    outcome.unwrap_or_else(|mut failure| {
+    let has_failed = outcome.is_err();
+    let code = outcome.unwrap_or_else(|mut failure| {
         if let Some(permission) = permission {
             permission.advise(&mut failure);
         }
@@ -76,7 +77,12 @@ pub fn main() -> ExitCode {
             read_only.correct(&mut failure);
         }
         failure.report(is_json)
-    })
+    });
+    output::flush_queues();
+    if interrupt::is_due(has_failed) {
+        interrupt::end_by_sigint();
+    }
+    code
 }
 
 /// Sets variables in this process, so that every child inherits them: commands under a lock as well as the health

@@ -1,13 +1,17 @@
-//! Results on standard output, as text, JSON or YAML.
+//! Results on standard output, as text, JSON or YAML, and messages on standard error.
 
 use crate::args::{self, OutputFormat};
 use crate::error::CommandError;
+use crate::output_queue::{OutputQueue, STDERR, STDOUT};
 use base64::Engine;
+use nix::sys::stat::fstat;
 use oarlock_client::{KeyValue, WatchEvent};
 use serde_json::{Map, Value, json};
 use std::io::{IsTerminal, Write};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 /// The format that `--output` chose.
 static FORMAT: OnceLock<OutputFormat> = OnceLock::new();
@@ -25,6 +29,60 @@ pub fn continue_without_reader() {
     CONTINUES_WITHOUT_READER.store(true, Ordering::Relaxed);
 }
 
+/// True if all output goes through the queues.
+static NEVER_WAITS: AtomicBool = AtomicBool::new(false);
+/// Longest time for which queued messages delay other work, only to appear before its output.
+const ORDER_DELAY_MAX: Duration = Duration::from_millis(100);
+
+/// Makes this program drop the output that it cannot write, instead of waiting or ending. Commands that hold, supervise or
+/// follow something call this first: their work matters more than their log.
+pub fn never_wait() {
+    NEVER_WAITS.store(true, Ordering::Relaxed);
+}
+
+/// Returns the queue for standard output. If both streams go to one file or terminal, one queue keeps their order.
+fn result_queue() -> &'static OutputQueue {
+    static IS_SHARED: OnceLock<bool> = OnceLock::new();
+    let identity = |stream: BorrowedFd<'_>| fstat(stream).map(|file| (file.st_dev, file.st_ino));
+    let is_shared = || identity(std::io::stdout().as_fd()) == identity(std::io::stderr().as_fd());
+    if *IS_SHARED.get_or_init(is_shared) { &STDERR } else { &STDOUT }
+}
+
+/// Gives queued output a moment to be written, before another process writes to the same streams.
+pub fn flush_briefly() {
+    STDOUT.flush_within(ORDER_DELAY_MAX);
+    STDERR.flush_within(ORDER_DELAY_MAX);
+}
+
+/// Writes queued output before this program ends, unless its stream is stuck.
+pub fn flush_queues() {
+    STDOUT.flush();
+    STDERR.flush();
+}
+
+/// Prints a line of a supervised command's own output. Waits for room instead of dropping it, as the command itself would.
+pub async fn pass_on(line: &str) {
+    while result_queue().is_crowded() {
+        tokio::time::sleep(ORDER_DELAY_MAX).await;
+    }
+    write_line(format_args!("{line}"));
+}
+
+/// Writes a line to standard error; `eprintln!` calls it.
+pub fn write_message(message: std::fmt::Arguments<'_>) {
+    let line = format!("{message}\n").into_bytes();
+    if NEVER_WAITS.load(Ordering::Relaxed) {
+        return STDERR.push(line);
+    }
+    let _ = std::io::stderr().write_all(&line);
+}
+
+/// Prints a warning about the command line, before it is known whether the command may wait for its output.
+pub fn warn_early(warning: &str) {
+    STDERR.push(format!("warning: {warning}\n").into_bytes());
+    STDERR.flush();
+}
+
 /// Like `println!`, but ends this program quietly when the reader of its output has gone, as `head` does.
 macro_rules! say {
     ($($part:tt)*) => { $crate::output::write_line(format_args!($($part)*)) };
@@ -38,8 +96,7 @@ pub fn write_line(line: std::fmt::Arguments<'_>) {
 
 /// Writes text without a line break at its end.
 pub fn write(text: std::fmt::Arguments<'_>) {
-    let mut out = std::io::stdout().lock();
-    end_if_unwritable(out.write_fmt(text).and_then(|()| out.flush()));
+    write_bytes(text.to_string().as_bytes());
 }
 
 /// Ends this program if standard output cannot be written to, without an error if only its reader has gone.
@@ -59,6 +116,9 @@ fn end_if_unwritable(written: std::io::Result<()>) {
 
 /// Prints bytes as they are, without a line break at the end.
 pub fn write_bytes(bytes: &[u8]) {
+    if NEVER_WAITS.load(Ordering::Relaxed) {
+        return result_queue().push(bytes.to_vec());
+    }
     let mut out = std::io::stdout().lock();
     end_if_unwritable(out.write_all(bytes).and_then(|()| out.flush()));
 }

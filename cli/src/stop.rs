@@ -4,6 +4,7 @@
 //! program and leave a session behind that nobody uses.
 
 use crate::error::CommandError;
+use crate::{interrupt, output};
 use nix::sys::signal::Signal;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -30,7 +31,7 @@ pub const ENDING_SIGNALS: &[Signal] = &[
 /// Signals that tell a daemon to read its settings again, or to reopen its log.
 pub const RELOAD_SIGNALS: [Signal; 3] = [Signal::SIGHUP, Signal::SIGUSR1, Signal::SIGUSR2];
 /// Signals within this time count as one: a closed terminal and its shell both send one.
-const SAME_REQUEST: Duration = Duration::from_millis(50);
+pub const SAME_REQUEST: Duration = Duration::from_millis(50);
 /// Time from the second signal to the end of this program, whatever it still waits for.
 const FORCED_END: Duration = Duration::from_secs(1);
 /// Exit code that shells report for an interrupted program.
@@ -80,6 +81,10 @@ impl StopSignal {
             twice.requested_twice().await;
             tokio::time::sleep(FORCED_END).await;
             eprintln!("told to end twice: not waiting any longer");
+            output::flush_briefly();
+            if interrupt::is_due(true) {
+                interrupt::end_by_sigint();
+            }
             std::process::exit(EXIT_CODE);
         });
         Ok(stop)
@@ -121,13 +126,27 @@ impl StopSignal {
         Ok(stop)
     }
 
-    /// Like [`listen`](Self::listen), but SIGHUP asks for a reload, unless it comes from a closed terminal.
+    /// Like [`listen`](Self::listen), for a program that runs the user's commands. It never waits for its output, and
+    /// passes Ctrl-C on to its caller.
+    ///
+    /// # Errors
+    /// The signal handlers cannot be installed.
+    pub fn listen_as_wrapper() -> Result<Self, CommandError> {
+        output::never_wait();
+        let stop = Self::listen()?;
+        interrupt::record().map_err(cannot_listen)?;
+        Ok(stop)
+    }
+
+    /// Like [`listen`](Self::listen), for a program that runs until it is stopped. It never waits for its output, and ignores
+    /// SIGUSR1 and SIGUSR2. SIGHUP asks for a reload, unless it comes from a closed terminal.
     ///
     /// # Errors
     /// The signal handlers cannot be installed.
     pub fn listen_as_daemon() -> Result<(Self, ReloadSignal), CommandError> {
+        output::never_wait();
         let stop = Self::listen()?;
-        let diversion = stop.divert(|signal| signal == Signal::SIGHUP);
+        let diversion = stop.divert(|signal| RELOAD_SIGNALS.contains(&signal));
         Ok((stop, ReloadSignal { hangups: listen_to(Signal::SIGHUP)?, _diversion: diversion }))
     }
 
@@ -174,8 +193,11 @@ impl StopSignal {
 }
 
 fn listen_to(signal: Signal) -> Result<unix::Signal, CommandError> {
-    unix::signal(SignalKind::from_raw(signal as libc::c_int))
-        .map_err(|error| CommandError::Local(format!("cannot listen to signals: {error}")))
+    unix::signal(SignalKind::from_raw(signal as libc::c_int)).map_err(cannot_listen)
+}
+
+fn cannot_listen(error: std::io::Error) -> CommandError {
+    CommandError::Local(format!("cannot listen to signals: {error}"))
 }
 
 fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -28,6 +28,9 @@ pub fn run(config: &Config, logger: &Logger) -> Result<ExitReason, MemberStartEr
         let mut interrupt = signal(SignalKind::interrupt()).map_err(system("cannot wait for SIGINT"))?;
         // `systemctl reload` sends SIGHUP. Without a handler it ends the process, also one that has nothing to reload.
         let _reload = signal(SignalKind::hangup()).map_err(system("cannot wait for SIGHUP"))?;
+        // Scripts that rotate logs send these to other servers. They would end a member without a line in its log.
+        let _first_user = signal(SignalKind::user_defined1()).map_err(system("cannot wait for SIGUSR1"))?;
+        let _second_user = signal(SignalKind::user_defined2()).map_err(system("cannot wait for SIGUSR2"))?;
 
         let mut member = tokio::select! {
             started = start(config, logger) => started?,

@@ -204,7 +204,10 @@ impl CommonArgs {
         }
         if is_chosen && self.settings.has_file_flag() {
             let source = if self.settings.is_typed("endpoints") { "--endpoints" } else { ENDPOINTS_VARIABLE };
-            eprintln!("warning: {} is not used, because {source} names another cluster", file.path.display());
+            crate::output::warn_early(&format!(
+                "{} is not used, because {source} names another cluster",
+                file.path.display()
+            ));
         }
         Ok(None)
     }

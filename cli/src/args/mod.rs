@@ -391,7 +391,7 @@ pub fn parse_command_line() -> Result<Arguments, ExitCode> {
     let words: Vec<OsString> = std::env::args_os().collect();
     let read = parse_words(command, &words).and_then(|matches| {
         for warning in check_empty_names(&Arguments::command(), &matches)? {
-            eprintln!("warning: {warning}");
+            crate::output::warn_early(&warning);
         }
         let mut arguments =
             Arguments::from_arg_matches(&matches).map_err(|error| error.format(&mut command()))?;

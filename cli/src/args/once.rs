@@ -77,9 +77,9 @@ fn retention(word: &str) -> Result<Duration, String> {
         return Ok(Duration::MAX);
     }
     if word.parse::<u64>().is_ok_and(|seconds| seconds > 0) {
-        eprintln!(
-            "warning: --keep {word} means {word} seconds, after which the job can run again. For days, write {word}d"
-        );
+        crate::output::warn_early(&format!(
+            "--keep {word} means {word} seconds, after which the job can run again. For days, write {word}d"
+        ));
     }
     let time = crate::text::time(word).ok().filter(|time| !time.is_zero());
     time.ok_or_else(|| "write a time above 0, such as 12h or 7days, or `forever`".into())

@@ -1,15 +1,19 @@
 //! Runs a command while a session holds something for it. Neither the command nor anything that it started
 //! outlives the hold, whatever happens to this program: a [`keeper`] process makes sure of it.
 
+mod job;
 mod keeper;
+mod supervision;
 mod tree;
+mod witness;
 
 pub use keeper::main as keep;
 
 use crate::args::CommandLimits;
 use crate::error::CommandError;
 use crate::stop::{RELOAD_SIGNALS, SignalDiversion, StopSignal};
-use keeper::{KeeperLimits, KeeperOrder, NEVER, now};
+use crate::{interrupt, output};
+use keeper::{KeeperLimits, KeeperOrder, KeeperReport, NEVER, now};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::signal::Signal;
 use oarlock_client::{Error, Session};
@@ -20,7 +24,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::process::{Child, ChildStdin, ChildStdout};
@@ -38,6 +42,11 @@ const NOTICE_MAX: Duration = Duration::from_secs(1);
 /// Longest and shortest pause between messages that tell the keeper how long the hold is valid.
 const VALIDITY_INTERVAL_MAX: Duration = Duration::from_millis(500);
 const VALIDITY_INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// Smallest change of the hold's end that is worth a message to the keeper.
+const VALIDITY_CHANGE_MIN: Duration = Duration::from_millis(5);
+/// Rounds of SIGKILL for the processes of a keeper that was killed, and the pause between them.
+const KILL_ROUNDS_MAX: u32 = 100;
+const KILL_ROUND_PAUSE: Duration = Duration::from_millis(10);
 /// Time limit for reading the report of a keeper that has ended. Another child may have inherited its socket.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Exit code of a command that was stopped at its time limit, as with `timeout`.
@@ -155,6 +164,8 @@ impl<'a> CommandSpec<'a> {
         let orders = Arc::new(orders);
         orders.writable().await.map_err(failed)?;
         let forwarding = self.forwarded.map(|(stop, signals)| forward(stop, signals, orders.clone()));
+        output::flush_briefly();
+        let started = tree::since_boot();
         let mut process = keeper.spawn().map_err(failed)?;
         drop(theirs);
 
@@ -166,6 +177,7 @@ impl<'a> CommandSpec<'a> {
             return Err(CommandError::local("run", program.as_ref(), report.trim()));
         }
 
+        interrupt::note_command();
         Ok(RunningCommand {
             stdin: process.stdin.take(),
             stdout: process.stdout.take(),
@@ -173,7 +185,9 @@ impl<'a> CommandSpec<'a> {
             grace: limits.grace,
             _forwarding: forwarding,
             orders,
-            reports,
+            reports: reports.lines(),
+            report: None,
+            started,
             validity_task: None,
         })
     }
@@ -196,12 +210,16 @@ fn own_program() -> std::io::Result<PathBuf> {
 
 /// A running command.
 pub struct RunningCommand {
-    /// The keeper.
+    /// The witness, which ends as the keeper does.
     process: Child,
     grace: Duration,
     _forwarding: Option<SignalDiversion>,
     orders: Arc<OwnedWriteHalf>,
-    reports: BufReader<OwnedReadHalf>,
+    reports: Lines<BufReader<OwnedReadHalf>>,
+    /// The keeper's last line, once it has ended.
+    report: Option<KeeperReport>,
+    /// A time just before the start, by [`tree::since_boot`].
+    started: Duration,
     validity_task: Option<JoinHandle<()>>,
     /// Standard input of the command, if it is a pipe.
     pub stdin: Option<ChildStdin>,
@@ -215,11 +233,16 @@ impl RunningCommand {
     pub fn while_valid(&mut self, left: impl Fn() -> Option<Duration> + Send + 'static) {
         let orders = self.orders.clone();
         let validity_task = tokio::spawn(async move {
+            let mut sent = Duration::ZERO;
             loop {
+                // The clock comes first, so that a pause between the two lines cannot lengthen the hold.
+                let asked_at = now();
                 let left = left().unwrap_or(NEVER);
+                let until = asked_at + left;
                 // When no time is left, the caller decides how the command ends.
-                if !left.is_zero() {
-                    send_order(&orders, KeeperOrder::Valid(now() + left));
+                let is_news = !left.is_zero() && until.abs_diff(sent) >= VALIDITY_CHANGE_MIN;
+                if is_news && send_order(&orders, KeeperOrder::Valid(until)) {
+                    sent = until;
                 }
                 tokio::time::sleep(
                     (left / NOTICE_FRACTION).clamp(VALIDITY_INTERVAL_MIN, VALIDITY_INTERVAL_MAX),
@@ -241,18 +264,39 @@ impl RunningCommand {
         let status =
             status.map_err(|error| CommandError::Local(format!("cannot wait for the command: {error}")))?;
         if status.code().is_none() {
-            // The keeper was killed, and its children now belong to this process.
-            tree::signal_descendants(Signal::SIGKILL);
+            // The witness or the keeper was killed, and their children now belong to this process.
+            self.kill_remains().await;
+        }
+        if self.report.is_none() {
+            let line = tokio::time::timeout(REPORT_TIMEOUT, self.reports.next_line()).await;
+            let report = line.ok().and_then(|line| KeeperReport::parse(&line.ok()??)).unwrap_or_default();
+            if report.has_seen_sigint {
+                interrupt::note_sigint_for_group();
+            }
+            self.report = Some(report);
         }
         let code = status.code().or(status.signal().map(|signal| i32::from(SIGNAL_CODE_BASE) + signal));
         Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
     }
 
-    /// Returns whether processes that outlived the command had to be stopped. Call it after [`wait`](Self::wait).
-    async fn was_cut_off(&mut self) -> bool {
-        let mut report = String::new();
-        let _ = tokio::time::timeout(REPORT_TIMEOUT, self.reports.read_line(&mut report)).await;
-        report == keeper::CUT_OFF
+    /// Kills the processes below this one that have started since the command. Older ones are daemons of earlier commands.
+    async fn kill_remains(&self) {
+        for _ in 0..KILL_ROUNDS_MAX {
+            let mut branches = tree::ProcessTree::read().branches;
+            branches.retain(|branch| branch[0].started.is_none_or(|started| started >= self.started));
+            let processes: Vec<_> = branches.iter().flatten().collect();
+            let survivors = job::kill_all(&processes);
+            if survivors.len() == processes.len() {
+                if !survivors.is_empty() {
+                    eprintln!(
+                        "warning: cannot stop these processes of the command: {}",
+                        job::names(&survivors)
+                    );
+                }
+                return;
+            }
+            tokio::time::sleep(KILL_ROUND_PAUSE).await;
+        }
     }
 
     /// Asks the command to end, and waits for it. It is killed after `grace`, or when `at_once` completes.
@@ -264,11 +308,12 @@ impl RunningCommand {
         grace: Duration,
         at_once: impl Future<Output = ()>,
     ) -> Result<u8, CommandError> {
-        send_order(&self.orders, KeeperOrder::End(now() + grace));
+        send_order(&self.orders, KeeperOrder::Stop(grace));
         tokio::select! {
             code = self.wait() => return code,
-            () = at_once => send_order(&self.orders, KeeperOrder::End(now())),
+            () = at_once => {}
         }
+        send_order(&self.orders, KeeperOrder::Kill(now()));
         self.wait().await
     }
 
@@ -282,9 +327,8 @@ impl RunningCommand {
 
     /// Ends the command because its hold is lost.
     pub async fn end_after_loss(&mut self, cause: &str) {
-        // The order comes first, because printing blocks while a terminal is stopped or a pipe is full. Late writes of
-        // the command do no harm: its fencing token is refused.
-        send_order(&self.orders, KeeperOrder::End(now() + LOST_GRACE));
+        // Late writes of the command do no harm: its fencing token is refused.
+        send_order(&self.orders, KeeperOrder::Kill(now() + LOST_GRACE));
         eprintln!("lost: {cause}; stopping the command");
         let _ = self.wait().await;
     }
@@ -299,9 +343,9 @@ impl Drop for RunningCommand {
     }
 }
 
-fn send_order(orders: &OwnedWriteHalf, order: KeeperOrder) {
-    // If this fails, the keeper has ended, or has enough unread messages.
-    let _ = orders.try_write(order.to_line().as_bytes());
+/// Sends an order. Returns false if the keeper has ended, or has enough unread messages.
+fn send_order(orders: &OwnedWriteHalf, order: KeeperOrder) -> bool {
+    orders.try_write(order.to_line().as_bytes()).is_ok()
 }
 
 /// Runs a command until it ends, this program is interrupted, the session is about to expire, or `lost`
@@ -342,7 +386,8 @@ pub async fn supervise(
     tokio::select! {
         biased;
         code = running.wait() => {
-            let end = if running.was_cut_off().await { CommandEnd::CutOff } else { CommandEnd::Done };
+            let is_cut_off = running.report.is_some_and(|report| report.is_cut_off);
+            let end = if is_cut_off { CommandEnd::CutOff } else { CommandEnd::Done };
             return code.map(end);
         }
         () = stop.requested() => {}
@@ -352,8 +397,8 @@ pub async fn supervise(
         }
     }
 
-    // The terminal sends the signal to the command, too. A signal to this process alone is meant for both. The grace
-    // may be long, so a loss must still cut it short.
+    // The keeper finds out whether the command has got the signal, too. The grace may be long, so a loss must still cut it
+    // short.
     let cause = tokio::select! {
         biased;
         code = running.interrupt(stop) => return code.map(CommandEnd::Interrupted),

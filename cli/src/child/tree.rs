@@ -1,16 +1,82 @@
 //! The process tree below this process: everything that a command started, directly or indirectly.
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, getpid, getsid};
+use nix::sys::signal::{SigSet, Signal};
+use nix::unistd::{Pid, getpgid, getpid, getsid};
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
-/// A process, as `/proc/PID/stat` describes it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Process {
-    parent: i32,
-    session: i32,
-    is_dead: bool,
+/// Unit of the times in `/proc`.
+const CLOCK_TICK: Duration = Duration::from_millis(10);
+/// Room for the fields of `/proc/PID/stat` that matter here.
+const STAT_BYTES_MAX: usize = 1024;
+
+/// A running process, as `/proc/PID/stat` describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Process {
+    pub id: Pid,
+    pub name: String,
+    pub parent: Pid,
+    pub group: Pid,
+    pub session: Pid,
+    /// Time of its start, by [`since_boot`]; `None` without `/proc`.
+    pub started: Option<Duration>,
+    /// Ignored signals, one bit for each.
+    ignored: u64,
+}
+
+impl Process {
+    pub(super) fn ignores(&self, signal: Signal) -> bool {
+        has_bit(self.ignored, signal)
+    }
+
+    /// Returns whether the process reads from a pipe, or writes to the standard error of this one. Daemons do neither.
+    pub(super) fn has_streams_of_job(&self) -> bool {
+        let stream =
+            |process: Pid, number: u8| std::fs::metadata(format!("/proc/{process}/fd/{number}")).ok();
+        let identity = |file: std::fs::Metadata| (file.dev(), file.ino());
+        let errors = stream(self.id, 2).map(identity);
+        let null = std::fs::metadata("/dev/null").ok().map(identity);
+        stream(self.id, 0).is_some_and(|input| input.file_type().is_fifo())
+            || (errors.is_some() && errors != null && errors == stream(getpid(), 2).map(identity))
+    }
+}
+
+/// The processes below this one, at one moment.
+pub(super) struct ProcessTree {
+    /// A list for each child of this process: the child and its descendants, parents before their children.
+    pub branches: Vec<Vec<Process>>,
+    /// Number of all processes of this machine, on which the cost of reading the tree depends.
+    pub scanned: usize,
+}
+
+impl ProcessTree {
+    pub(super) fn read() -> Self {
+        Self::below(getpid(), all_processes())
+    }
+
+    fn below(top: Pid, all: Vec<Process>) -> Self {
+        let scanned = all.len();
+        let mut children = BTreeMap::<Pid, Vec<Process>>::new();
+        for process in all {
+            children.entry(process.parent).or_default().push(process);
+        }
+
+        let mut branches = Vec::new();
+        for child in children.remove(&top).unwrap_or_default() {
+            let mut branch = vec![child];
+            let mut visited = 0;
+            while let Some(parent) = branch.get(visited).map(|process| process.id) {
+                branch.extend(children.remove(&parent).unwrap_or_default());
+                visited += 1;
+            }
+            branches.push(branch);
+        }
+        Self { branches, scanned }
+    }
 }
 
 /// Makes orphans below this process its children, so that they stay in the tree. Only Linux can do that.
@@ -20,124 +86,153 @@ pub(super) fn adopt_orphans() -> nix::Result<()> {
     Ok(())
 }
 
-/// Returns whether a process catches or ignores a signal. False if that cannot be found out.
-pub(super) fn survives(process: Pid, signal: Signal) -> bool {
-    let status = std::fs::read(format!("/proc/{process}/status")).unwrap_or_default();
-    ["SigCgt:", "SigIgn:"].iter().any(|mask| is_in_mask(&String::from_utf8_lossy(&status), mask, signal))
+/// Returns whether the main thread, which calls this, has children. Linux gives it all orphans, but not the processes
+/// that other threads have started. Reading the tree would cost three system calls for each process of the machine.
+pub(super) fn has_adopted_orphans() -> bool {
+    #[cfg(target_os = "linux")]
+    {
+        use nix::sys::wait::{Id, WaitPidFlag as Flag, waitid};
+        waitid(Id::All, Flag::WEXITED | Flag::WNOHANG | Flag::WNOWAIT | Flag::__WNOTHREAD).is_ok()
+    }
+    #[cfg(not(target_os = "linux"))]
+    false
 }
 
-fn is_in_mask(status: &str, name: &str, signal: Signal) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix(name));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+/// Returns the current time in the terms of [`Process::started`], rounded down.
+pub(super) fn since_boot() -> Duration {
+    #[cfg(target_os = "linux")]
+    let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).map(Duration::from);
+    #[cfg(not(target_os = "linux"))]
+    let now = nix::Result::Ok(Duration::ZERO);
+    now.unwrap_or_default().saturating_sub(CLOCK_TICK)
+}
+
+/// Returns whether a process catches or ignores a signal. False if that cannot be found out.
+pub(super) fn survives(process: Pid, signal: Signal) -> bool {
+    signals_in(&status(process), ["SigCgt:", "SigIgn:"]).contains(signal)
+}
+
+/// Returns the signals that a process has got and not yet taken. Empty if that cannot be found out.
+pub(super) fn pending_signals(process: Pid) -> SigSet {
+    signals_in(&status(process), ["ShdPnd:", "SigPnd:"])
+}
+
+fn status(process: Pid) -> String {
+    // Names of processes are bytes, not always UTF-8.
+    let mut status = Vec::with_capacity(4096);
+    let _ = File::open(format!("/proc/{process}/status")).and_then(|mut file| file.read_to_end(&mut status));
+    String::from_utf8_lossy(&status).into_owned()
+}
+
+/// Returns the signals in two masks of `/proc/PID/status`.
+fn signals_in(status: &str, names: [&str; 2]) -> SigSet {
+    let masks = status.lines().filter_map(|line| names.iter().find_map(|name| line.strip_prefix(name)));
+    let mask =
+        masks.filter_map(|mask| u64::from_str_radix(mask.trim(), 16).ok()).fold(0, |all, one| all | one);
+    Signal::iterator().filter(|signal| has_bit(mask, *signal)).collect()
+}
+
+fn has_bit(mask: u64, signal: Signal) -> bool {
     mask >> (signal as i32 - 1) & 1 == 1
 }
 
-/// Running processes below this one. Processes with a session of their own, such as daemons and children of
-/// `setsid`, are left alone and not among them.
-pub(super) fn running_descendants() -> Vec<Pid> {
-    let all = all_processes();
-    let mine = getsid(None).map_or(0, Pid::as_raw);
-    descendants(&all, getpid().as_raw(), mine).into_iter().map(Pid::from_raw).collect()
-}
-
-/// Sends a signal to all processes below this one, and wakes those that are stopped, so that they get it.
-pub(super) fn signal_descendants(signal: Signal) {
-    for process in running_descendants() {
-        // The process may have ended meanwhile, or belong to another user.
-        let _ = kill(process, signal);
-        let _ = kill(process, Signal::SIGCONT);
-    }
-}
-
-fn all_processes() -> BTreeMap<i32, Process> {
+fn all_processes() -> Vec<Process> {
     let Ok(entries) = std::fs::read_dir("/proc") else { return listed_by_ps().unwrap_or_default() };
     let read = |entry: std::fs::DirEntry| {
-        let id = entry.file_name().to_str()?.parse().ok()?;
-        // Names of processes are bytes, not always UTF-8.
-        let stat = std::fs::read(entry.path().join("stat")).ok()?;
-        Some((id, parse(&String::from_utf8_lossy(&stat))?))
+        let id = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?);
+        let mut stat = [0; STAT_BYTES_MAX];
+        let length = File::open(entry.path().join("stat")).ok()?.read(&mut stat).ok()?;
+        parse(id, &String::from_utf8_lossy(&stat[..length]))
     };
     entries.flatten().filter_map(read).collect()
 }
 
 /// Lists the processes on a system without `/proc`, such as macOS.
-fn listed_by_ps() -> Option<BTreeMap<i32, Process>> {
+fn listed_by_ps() -> Option<Vec<Process>> {
     let mut ps = Command::new("ps");
-    let ps =
-        ps.args(["-A", "-o", "pid=", "-o", "ppid=", "-o", "stat="]).stdout(Stdio::piped()).spawn().ok()?;
-    let listed = ps.wait_with_output().ok()?.stdout;
+    ps.args(["-A", "-o", "pid=", "-o", "ppid=", "-o", "stat=", "-o", "ucomm="]).stdout(Stdio::piped());
+    let listed = ps.spawn().ok()?.wait_with_output().ok()?.stdout;
 
     // `ps` itself has no session any more, and so is left out.
     let read = |line: &str| {
         let mut fields = line.split_whitespace();
-        let id = fields.next()?.parse().ok()?;
-        let parent = fields.next()?.parse().ok()?;
-        let is_dead = fields.next()?.starts_with('Z');
-        let session = getsid(Some(Pid::from_raw(id))).ok()?.as_raw();
-        Some((id, Process { parent, session, is_dead }))
+        let id = Pid::from_raw(fields.next()?.parse().ok()?);
+        let parent = Pid::from_raw(fields.next()?.parse().ok()?);
+        if fields.next()?.starts_with('Z') {
+            return None;
+        }
+        let name = fields.next()?.to_owned();
+        let group = getpgid(Some(id)).ok()?;
+        let session = getsid(Some(id)).ok()?;
+        Some(Process { id, name, parent, group, session, started: None, ignored: 0 })
     };
     Some(String::from_utf8_lossy(&listed).lines().filter_map(read).collect())
 }
 
-/// Parses `ID (NAME) STATE PARENT GROUP SESSION …`, where the name may contain spaces and brackets.
-fn parse(stat: &str) -> Option<Process> {
-    let (_, rest) = stat.rsplit_once(") ")?;
-    let mut fields = rest.split(' ');
-    let is_dead = matches!(fields.next()?, "Z" | "X");
-    let parent = fields.next()?.parse().ok()?;
-    let session = fields.nth(1)?.parse().ok()?;
-    Some(Process { parent, session, is_dead })
-}
+/// Parses `ID (NAME) STATE PARENT GROUP SESSION …`, where the name may contain spaces and brackets. `None` for a
+/// process that has ended.
+fn parse(id: Pid, stat: &str) -> Option<Process> {
+    let (start, rest) = stat.rsplit_once(") ")?;
+    let fields: Vec<&str> = rest.split(' ').collect();
+    // The numbers are those of proc(5).
+    let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
+    let process = |number: usize| Some(Pid::from_raw(i32::try_from(field(number)?).ok()?));
 
-fn descendants(all: &BTreeMap<i32, Process>, top: i32, session: i32) -> Vec<i32> {
-    let mut found = vec![top];
-    let mut looked = 0;
-    while let Some(parent) = found.get(looked).copied() {
-        looked += 1;
-        found.extend(all.iter().filter(|(_, process)| process.parent == parent).map(|(id, _)| *id));
+    // A process whose main thread has ended looks dead while its other threads work.
+    if matches!(fields[0], "Z" | "X") && field(20)? <= 1 {
+        return None;
     }
-    let runs = |id: &i32| all.get(id).is_some_and(|one| !one.is_dead && one.session == session);
-    found.into_iter().skip(1).filter(runs).collect()
+    Some(Process {
+        id,
+        name: start.split_once('(')?.1.to_owned(),
+        parent: process(4)?,
+        group: process(5)?,
+        session: process(6)?,
+        started: Some(Duration::from_millis(field(22)? * CLOCK_TICK.as_millis() as u64)),
+        ignored: field(33)?,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn process(id: i32, parent: i32, state: &str) -> Option<Process> {
+        let zeros = "0 ".repeat(13);
+        let stat = format!("{id} (a) R (b) {state} {parent} 7 2 {zeros}1 0 150 0 0 0 0 0 0 0 0 0 0 2 0");
+        parse(Pid::from_raw(id), &stat)
+    }
+
     #[test]
     fn a_signal_is_known_by_its_bit() {
-        let status = "Name:\tx\nSigIgn:\t0000000000001001\nSigCgt:\t0000000000000002\n";
-        assert!(
-            is_in_mask(status, "SigIgn:", Signal::SIGHUP) && is_in_mask(status, "SigCgt:", Signal::SIGINT)
-        );
-        assert!(!is_in_mask(status, "SigIgn:", Signal::SIGINT) && !is_in_mask("", "SigIgn:", Signal::SIGHUP));
+        let status =
+            "Name:\tx\nSigBlk:\t0000000000000004\nSigIgn:\t0000000000001001\nSigCgt:\t0000000000000002\n";
+        let signals = signals_in(status, ["SigIgn:", "SigCgt:"]);
+        assert_eq!(Vec::from_iter(signals.iter()), [Signal::SIGHUP, Signal::SIGINT, Signal::SIGPIPE]);
     }
 
     #[test]
     fn ps_describes_a_process_as_proc_does() {
-        let own = getpid().as_raw();
-        assert_eq!(listed_by_ps().expect("there is a ps")[&own], all_processes()[&own]);
+        let own = |all: Vec<Process>| all.into_iter().find(|one| one.id == getpid()).expect("it runs");
+        let expected = Process { started: None, ignored: 0, ..own(all_processes()) };
+        assert_eq!(own(listed_by_ps().expect("there is a ps")), expected);
     }
 
     #[test]
     fn a_name_may_hold_anything() {
-        let process = parse("7 (a) R (b) S 3 7 2 0 -1").expect("well-formed");
-        assert_eq!(process, Process { parent: 3, session: 2, is_dead: false });
-        assert!(parse("8 (x) Z 7 7 2 0").expect("well-formed").is_dead);
+        let parsed = process(9, 3, "S").expect("well-formed");
+        assert_eq!((&*parsed.name, parsed.parent.as_raw(), parsed.session.as_raw()), ("a) R (b", 3, 2));
+        assert_eq!(parsed.started, Some(Duration::from_millis(1500)));
+        assert!(parsed.ignores(Signal::SIGINT) && !parsed.ignores(Signal::SIGHUP));
+        assert_eq!(process(9, 3, "Z"), None);
     }
 
     #[test]
-    fn grandchildren_are_found_and_what_is_dead_or_on_its_own_is_not() {
-        let process = |parent, session, is_dead| Process { parent, session, is_dead };
-        let all = BTreeMap::from([
-            (1, process(0, 1, false)),
-            (5, process(1, 1, false)),
-            (6, process(5, 1, false)),
-            (3, process(6, 1, false)),
-            (8, process(5, 8, false)),
-            (9, process(5, 1, true)),
-            (10, process(1, 1, false)),
-        ]);
-        assert_eq!(descendants(&all, 5, 1), [6, 3]);
+    fn each_child_has_its_descendants_behind_it() {
+        let all = [(1, 0), (3, 6), (5, 1), (6, 5), (8, 5), (10, 1)];
+        let all = all.into_iter().filter_map(|(id, parent)| process(id, parent, "S")).collect();
+        let ids = |branch: &Vec<Process>| Vec::from_iter(branch.iter().map(|one| one.id.as_raw()));
+        let tree = ProcessTree::below(Pid::from_raw(5), all);
+        assert_eq!(Vec::from_iter(tree.branches.iter().map(ids)), [vec![6, 3], vec![8]]);
     }
 }

@@ -52,7 +52,7 @@ async fn raise(
         }
         return Ok(ExitCode::SUCCESS);
     }
-    let stop = StopSignal::listen()?;
+    let stop = StopSignal::listen_as_wrapper()?;
     let session = lock::open(common, ttl, &stop).await?;
     let outcome = async {
         if !Barrier::new(session.client(), key.clone()).raise_for(&session, reason).await? {
@@ -117,7 +117,7 @@ async fn enter(common: &CommonArgs, mut args: BarrierEnterArgs) -> ExitResult {
     if args.size == 0 {
         return Err(CommandError::Usage("--size must be at least 1".into()));
     }
-    let stop = StopSignal::listen()?;
+    let stop = StopSignal::listen_as_wrapper()?;
     let (session, outage) =
         lock::open_within(common, &OnceCell::new(), args.ttl, args.patience, &stop).await?;
     args.patience = args.patience.map(|patience| patience.saturating_sub(outage));

@@ -1,16 +1,18 @@
 //! elect: runs a command while leading, and shows who leads.
 
-use super::{etcd_holders, lock, lock_admin};
+use super::{etcd_holders, lock, lock_admin, lock_intent};
 use crate::args::{AcquireArgs, CommonArgs, ElectVerb, HoldArgs};
 use crate::child::{self, CommandEnd, CommandSpec};
 use crate::error::CommandError;
 use crate::guard;
 use crate::output::{self, insert_bytes, print_json, say};
 use crate::stop::{RELOAD_SIGNALS, StopSignal};
+use crate::text::shell_word;
 use futures::StreamExt;
 use oarlock_client::lock::ObjectKind;
 use oarlock_client::{Client, Error, Leader, Leadership, Observed, Session};
 use serde_json::{Map, Value, json};
+use std::cell::Cell;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -26,10 +28,15 @@ const GOOD_TERM: Duration = Duration::from_secs(10);
 pub async fn run(common: &CommonArgs, verb: ElectVerb) -> Result<ExitCode, CommandError> {
     match verb {
         ElectVerb::Run { name, value, priority, preempt, again, hold } => {
+            let stop = StopSignal::listen_as_wrapper()?;
+            if let Some(value) = &value {
+                check_value(&name, value, &hold)?;
+            }
             lock::warn_if_no_command(&hold.command);
             let value = value.unwrap_or_else(|| lock::metadata(&hold.acquire));
-            Candidacy { common, client: OnceCell::new(), name, value, priority, preempt, hold }
-                .run(again)
+            let has_led = Cell::new(false);
+            Candidacy { common, client: OnceCell::new(), name, value, priority, preempt, hold, has_led }
+                .run(again, stop)
                 .await
         }
         ElectVerb::Leader { name } => leader(common, name).await,
@@ -37,6 +44,19 @@ pub async fn run(common: &CommonArgs, verb: ElectVerb) -> Result<ExitCode, Comma
         ElectVerb::Ls { name: Some(name) } => ls(common, name).await,
         ElectVerb::Ls { name: None } => ls_elections(common).await,
     }
+}
+
+/// Finds mistakes in a candidate's value: a command without `--` before it, and a second value in `--metadata`.
+fn check_value(name: &str, value: &str, hold: &HoldArgs) -> Result<(), CommandError> {
+    if hold.acquire.metadata.as_deref().is_some_and(|metadata| metadata != value) {
+        eprintln!(
+            "warning: --metadata is not used, because others see the value {value:?} instead. Give only one of them"
+        );
+    }
+    if hold.command.is_empty() {
+        lock_intent::check_program_as_word(&format!("elect run {}", shell_word(name)), "", value)?;
+    }
+    Ok(())
 }
 
 struct Candidacy<'a> {
@@ -47,12 +67,12 @@ struct Candidacy<'a> {
     priority: u32,
     preempt: bool,
     hold: HoldArgs,
+    has_led: Cell<bool>,
 }
 
 impl Candidacy<'_> {
     /// Runs for one term, or for one term after another until interrupted.
-    async fn run(self, again: bool) -> Result<ExitCode, CommandError> {
-        let stop = StopSignal::listen()?;
+    async fn run(self, again: bool, stop: StopSignal) -> Result<ExitCode, CommandError> {
         // logrotate and `systemctl reload` do not know which host leads, and must not end the standbys.
         let has_command = !self.hold.command.is_empty();
         let _standing_by = stop.divert(move |signal| has_command && RELOAD_SIGNALS.contains(&signal));
@@ -75,10 +95,18 @@ impl Candidacy<'_> {
             eprintln!("you will be a candidate again in {pause:?}");
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
-                () = stop.requested() => return Ok(ExitCode::SUCCESS),
+                () = stop.requested() => return self.end_as_standby().map(ExitCode::from),
             }
             pause = (pause * 2).min(PAUSE_MAX);
         }
+    }
+
+    /// Returns the exit code after an interrupt between terms. It is no success if the command has never run.
+    fn end_as_standby(&self) -> Result<u8, CommandError> {
+        if self.has_led.get() || self.hold.command.is_empty() {
+            return Ok(0);
+        }
+        Err(CommandError::ConditionFailed(format!("interrupted while waiting to lead {}", self.name)))
     }
 
     /// Opens a session for one term. Returns the exit code of the command.
@@ -102,8 +130,9 @@ impl Candidacy<'_> {
         let leadership = tokio::select! {
             elected = self.elected(session, acquire) => elected?,
             never = lock::explain_pause(session, &self.name) => match never {},
-            () = stop.requested() => return Ok(CommandEnd::Interrupted(0)),
+            () = stop.requested() => return self.end_as_standby().map(CommandEnd::Interrupted),
         };
+        self.has_led.set(true);
         lock::check_read_permission(session, &[leadership.guard()]).await?;
         let (name, token) = (&self.name, leadership.guard().revision);
         eprintln!("you are the leader of {name}: claim {}, fencing token {token}", leadership.claim());

@@ -1,6 +1,6 @@
 //! ephemeral: keeps a key while a command runs.
 
-use super::lock;
+use super::{lock, lock_intent};
 use crate::args::{CommonArgs, EphemeralArgs};
 use crate::child::{self, CommandSpec};
 use crate::error::CommandError;
@@ -14,7 +14,11 @@ use std::process::ExitCode;
 /// Keeps the key, runs the command, and ends with the command's exit code.
 pub async fn run(common: &CommonArgs, args: EphemeralArgs) -> Result<ExitCode, CommandError> {
     refuse_verb(&args)?;
-    let stop = StopSignal::listen()?;
+    if args.command.is_empty() {
+        let line = format!("ephemeral {}", shell_word(&args.key));
+        lock_intent::check_program_as_word(&line, " VALUE", &args.value)?;
+    }
+    let stop = StopSignal::listen_as_wrapper()?;
     let session = lock::open(common, args.ttl, &stop).await?;
     let outcome = run_with_key(&session, &args, &stop).await;
     lock::close(session, outcome).await

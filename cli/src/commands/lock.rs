@@ -48,7 +48,7 @@ async fn hold(common: &CommonArgs, args: LockRunArgs) -> Result<ExitCode, Comman
     if args.hold.command.is_empty() {
         check_names(&args.names)?;
     }
-    let stop = StopSignal::listen()?;
+    let stop = StopSignal::listen_as_wrapper()?;
     let (session, acquire) = open_for(common, &OnceCell::new(), &args.hold.acquire, &stop).await?;
     for name in &args.names {
         lock_admin::warn_of_etcd_queue(session.client(), name).await;
@@ -67,6 +67,9 @@ async fn hold(common: &CommonArgs, args: LockRunArgs) -> Result<ExitCode, Comman
 /// locked.
 fn check_names(names: &[String]) -> Result<(), CommandError> {
     let Some((first, rest)) = names.split_first() else { return Ok(()) };
+    if rest.is_empty() && first.contains('/') {
+        return lock_intent::check_program_as_word("lock run", " NAME", first);
+    }
     if rest.first().is_some_and(|word| text::is_program(word)) {
         let (first, command) = (text::shell_word(first), lock_intent::shell_words(rest));
         return Err(CommandError::Usage(format!(
@@ -81,7 +84,7 @@ fn check_names(names: &[String]) -> Result<(), CommandError> {
 /// Holds part of a semaphore.
 pub async fn semaphore(common: &CommonArgs, args: SemaphoreArgs) -> Result<ExitCode, CommandError> {
     let capacity = capacity(&args.name, args.capacity.as_deref())?;
-    let stop = StopSignal::listen()?;
+    let stop = StopSignal::listen_as_wrapper()?;
     let (session, acquire) = open_for(common, &OnceCell::new(), &args.hold.acquire, &stop).await?;
     let lock = session.semaphore(args.name.clone(), capacity).weight(args.weight);
     run_with_lock(session, lock, &[args.name], &HoldArgs { acquire, ..args.hold }, &stop).await

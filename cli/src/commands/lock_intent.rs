@@ -6,7 +6,8 @@
 
 use crate::args::{AcquireArgs, CommandLimits, LockRunArgs, LockVerb};
 use crate::error::CommandError;
-use crate::text::shell_word;
+use crate::output::warn_early;
+use crate::text::{is_program, shell_word};
 
 /// The action that a verb after `oarlock lock` stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,15 +15,22 @@ enum LockIntent {
     Hold,
     List,
     Show,
+    Follow,
+    Renew,
     Ask,
     Release,
 }
 
 /// The verbs of `lock`, and the verbs that other tools have for the same purpose.
-const VERBS: [(LockIntent, &[&str]); 5] = [
+const VERBS: [(LockIntent, &[&str]); 7] = [
     (LockIntent::Hold, &["run", "acquire", "take", "hold", "exec", "try"]),
     (LockIntent::List, &["ls", "list"]),
-    (LockIntent::Show, &["why", "get", "show", "status", "describe", "info", "inspect"]),
+    (
+        LockIntent::Show,
+        &["why", "get", "show", "status", "describe", "info", "inspect", "who", "holder", "owner"],
+    ),
+    (LockIntent::Follow, &["check", "watch", "history"]),
+    (LockIntent::Renew, &["renew", "extend", "refresh"]),
     (LockIntent::Ask, &["ask"]),
     (
         LockIntent::Release,
@@ -32,6 +40,9 @@ const VERBS: [(LockIntent, &[&str]); 5] = [
         ],
     ),
 ];
+/// Verbs that are names of locks if they stand alone.
+const LATER_VERBS: [&str; 9] =
+    ["who", "holder", "owner", "check", "watch", "history", "renew", "extend", "refresh"];
 /// Verbs whose typing errors are recognized, too. With more, ordinary names such as `stats` would be refused.
 const OFTEN_MISTYPED: [&str; 10] =
     ["run", "acquire", "ls", "list", "why", "ask", "revoke", "release", "unlock", "delete"];
@@ -49,8 +60,18 @@ pub fn verb_of(mut args: LockRunArgs) -> Result<LockVerb, CommandError> {
     let Some((word, rest)) = args.names.split_first() else { return Ok(LockVerb::Run(args)) };
     let exact = intent_of(word);
     let Some(intent) = exact.or_else(|| intent_of_typo(word, rest.len())) else {
+        if let ([verb], false) = (rest, has_command) {
+            warn_of_verb_behind_name(word, verb);
+        }
         return Ok(LockVerb::Run(args));
     };
+    // Scripts of release 0.5 hold single locks with these names.
+    if rest.is_empty() && LATER_VERBS.contains(&word.to_ascii_lowercase().as_str()) {
+        if !has_command && !has_options {
+            warn_early(&format!("`{word}` is taken as the name of a lock. {}", advice(intent, None)));
+        }
+        return Ok(LockVerb::Run(args));
+    }
     if (rest.is_empty() && (has_command || has_options)) || (has_command && intent != LockIntent::Hold) {
         return Ok(LockVerb::Run(args));
     }
@@ -63,6 +84,38 @@ pub fn verb_of(mut args: LockRunArgs) -> Result<LockVerb, CommandError> {
         (Some(LockIntent::Show), [name]) => Ok(LockVerb::Why { name: name.clone() }),
         _ => Err(refusal(intent, &args.names)),
     }
+}
+
+/// Warns of `lock deploy release`. It may also mean two locks, so it is not refused.
+fn warn_of_verb_behind_name(name: &str, verb: &str) {
+    if let Some(intent) = intent_of(verb) {
+        warn_early(&format!(
+            "`{verb}` is taken as the name of a second lock. {}",
+            advice(intent, Some(name))
+        ));
+    }
+}
+
+/// Checks the last word of `oarlock LINE WORD`, which has no command and would wait for ever. `filler` has the arguments
+/// that the line needs in place of the word.
+///
+/// # Errors
+/// The word is the relative path of a program, so `--` is missing. Other names of programs only get a warning, because
+/// they are plausible values, too: a host may be called `node`, and a key may hold `/usr/bin/python3`.
+pub fn check_program_as_word(line: &str, filler: &str, word: &str) -> Result<(), CommandError> {
+    if !is_program(word) {
+        return Ok(());
+    }
+    let quoted = shell_word(word);
+    let advice =
+        format!("{quoted} is a program, but is not run. To run it, type: oarlock {line}{filler} -- {quoted}");
+    if word.starts_with("./") || word.starts_with("../") {
+        return Err(CommandError::Usage(format!(
+            "{advice}\nIf it is no command, type: oarlock {line} {quoted} -- sleep infinity"
+        )));
+    }
+    warn_early(&advice);
+    Ok(())
 }
 
 /// Returns advice for somebody who typed `word` as a verb of `semaphore`, which has none.
@@ -123,7 +176,10 @@ fn advice(intent: LockIntent, name: Option<&str>) -> String {
             format!("To hold a lock while a command runs, type: oarlock lock {name} -- COMMAND")
         }
         LockIntent::List => "To list the locks, type: oarlock lock ls".to_owned(),
-        LockIntent::Show => {
+        LockIntent::Renew => {
+            format!("A holder renews its lock by itself. To see who holds it, type: oarlock lock why {name}")
+        }
+        LockIntent::Show | LockIntent::Follow => {
             format!("`oarlock lock ls` lists all locks, and `oarlock lock why {name}` shows one")
         }
         LockIntent::Ask => format!("To ask the holder to release it, type: oarlock lock ask {name}"),
@@ -167,6 +223,10 @@ mod tests {
             ("revoek deploy 1/1", "oarlock lock revoke deploy CLAIM"),
             ("release deploy --wait 5s", "oarlock lock revoke deploy CLAIM"),
             ("-o json revoke deploy 1/1", "options must come after"),
+            ("check deploy", "oarlock lock why deploy"),
+            ("watch deploy", "oarlock lock why deploy"),
+            ("history deploy", "oarlock lock why deploy"),
+            ("renew deploy", "renews its lock by itself"),
             ("status", "oarlock lock ls"),
             ("show", "oarlock lock why NAME"),
             ("lss", "oarlock lock ls"),
@@ -188,6 +248,9 @@ mod tests {
             ("-o json ls", "ls "),
             ("show deploy", "why deploy"),
             ("get deploy", "why deploy"),
+            ("who deploy", "why deploy"),
+            ("holder deploy", "why deploy"),
+            ("owner deploy", "why deploy"),
             ("--timeout 1s why deploy", "why deploy"),
             ("acquire deploy -- true", "hold deploy"),
             ("--try run deploy -- true", "hold deploy"),
@@ -211,6 +274,8 @@ mod tests {
             ("status --ttl 10s", "status"),
             ("deploy release", "deploy release"),
             ("relase", "relase"),
+            ("history", "history"),
+            ("owner stock -- ./deploy", "owner stock"),
             ("run release deploy", "release deploy"),
             ("run run", "run"),
         ] {

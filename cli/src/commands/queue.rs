@@ -75,7 +75,7 @@ fn print_change(common: &CommonArgs, what: &str, id: &str) -> ExitResult {
 /// Claims items one after the other and runs the command for each. Ends with the exit code of the
 /// last command that failed.
 async fn run_worker(common: &CommonArgs, args: QueueRunArgs) -> ExitResult {
-    let stop = StopSignal::listen()?;
+    let stop = StopSignal::listen_as_wrapper()?;
     // `--wait` applies to each item anew, so the outage is not deducted from it.
     let (session, _) = lock::open_within(common, &OnceCell::new(), args.ttl, args.wait, &stop).await?;
     let name = args.name.clone().unwrap_or_else(|| format!("process {}", std::process::id()));
@@ -105,6 +105,13 @@ async fn process_items(
             code = ended;
         }
         left -= 1;
+    }
+    // A signal is the normal end of a worker without a count.
+    if left == args.count {
+        return Err(CommandError::ConditionFailed(format!(
+            "interrupted while waiting for an item of {}",
+            args.path
+        )));
     }
     Ok(code)
 }

@@ -45,6 +45,8 @@ async fn open(common: &CommonArgs, ttl: Duration) -> Result<ExitCode, CommandErr
     } else {
         say!("{}", session.id());
     }
+    // The id above is the result, and must not be dropped.
+    output::never_wait();
     eprintln!("kept alive until interrupted; its timeout is {:?}", session.timeout());
     let outcome = tokio::select! {
         cause = child::session_lost(&session) => CommandEnd::Lost(cause),

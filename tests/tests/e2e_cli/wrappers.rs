@@ -2,7 +2,7 @@
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking, send_signal};
+use oarlock_test_cluster::{Cluster, Oarlock, binary, eventually_blocking, send_signal};
 use std::fs;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
@@ -259,6 +259,82 @@ async fn a_standby_survives_signals_to_reload() {
     [Signal::SIGHUP, Signal::SIGUSR1].into_iter().for_each(|signal| standby.signal(signal));
     leader.let_finish();
     standby.wait_for("ready", "\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupt_before_the_command_has_run_is_no_success() {
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let start = |words: &str| {
+        let words = Vec::from_iter(words.split(' ').chain(["--ttl", "1m", "--timeout", "1m", "--"]));
+        WrappedScript::under(oarlock.command(&words), WAIT)
+    };
+    let contested = ["lock l", "once o", "semaphore s 1", "elect run e", "ephemeral k v --exclusive"];
+    let holders = contested.map(start);
+    holders.iter().for_each(|holder| holder.wait_for("ready", "\n"));
+
+    let others = ["elect run e --again", "queue run empty", "barrier enter b --size 2"];
+    for words in contested.into_iter().chain(others) {
+        for signal in [Signal::SIGTERM, Signal::SIGINT] {
+            let mut waiting = start(words);
+            let sessions = || oarlock.json_lines(&["session", "ls"]).len();
+            eventually_blocking(words, || sessions() == holders.len() + 1);
+            waiting.signal(signal);
+            let code = waiting.code();
+            let killed_by = waiting.process.wait().expect("a child").signal();
+            let expected = if signal == Signal::SIGINT { (130, Some(signal as i32)) } else { (4, None) };
+            assert_eq!((code, killed_by), expected, "{words}");
+            eventually_blocking(words, || sessions() == holders.len());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_word_that_was_probably_no_name_gets_advice() {
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let start = |words: &str| {
+        let mut shell = Command::new("env");
+        shell.env("OARLOCK_ENDPOINTS", cluster.endpoints().join(",")).env("OARLOCK_CONFIG", "/dev/null");
+        shell.env("PROGRAM", binary("oarlock"));
+        WrappedScript::under(shell, &format!(r#"cp /bin/true deploy.sh; exec "$PROGRAM" {words}"#))
+    };
+
+    for (words, advice) in [
+        ("lock ./deploy.sh", "NAME -- ./deploy.sh"),
+        ("lock d ./deploy.sh", "lock d -- ./deploy.sh"),
+        ("lock renew d", "lock why d"),
+        ("elect run e ./deploy.sh", "elect run e -- ./deploy.sh"),
+        ("ephemeral /k ./deploy.sh", "ephemeral /k VALUE -- ./deploy.sh"),
+    ] {
+        let mut refused = start(words);
+        refused.wait_for("log", advice);
+        assert_eq!(refused.code(), 2, "{words}");
+    }
+    for (words, advice, success) in [
+        ("lock d release", "lock revoke d CLAIM", "you hold d and release"),
+        ("lock who", "lock why NAME", "you hold who"),
+        ("elect run e /bin/true", "elect run e -- /bin/true", "you are the leader"),
+        ("elect run f host:80 --metadata m", "--metadata is not used", "you are the leader"),
+        ("ephemeral /k true", "VALUE -- true", "is kept"),
+    ] {
+        let warned = start(words);
+        warned.wait_for("log", success);
+        assert!(warned.read("log").contains(advice), "{words}");
+    }
+
+    let leader = start("elect run g --metadata rack-7");
+    leader.wait_for("log", "you are the leader");
+    assert_eq!(oarlock.json(&["elect", "leader", "g"])["value"], "rack-7");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn signals_for_other_servers_do_not_end_a_member() {
+    let cluster = Cluster::start(1, &[]).await;
+    for signal in [Signal::SIGUSR1, Signal::SIGUSR2] {
+        send_signal(cluster.members[0].pid().expect("it runs"), signal);
+    }
+    Oarlock::new(&cluster.endpoints()).text(&["put", "/alive", "yes"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -38,7 +38,6 @@ use without_drivers::{NoOutboxRelays as OutboxRelays, NoTransactionSettings as T
 /// Runs until told to stop, then drains and deregisters the services.
 pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, CommandError> {
     let config = Config::load(&args.config)?;
-    let (stop, reloads) = StopSignal::listen_as_daemon()?;
     // An agent starts with its machine, even if the cluster is out of reach.
     let client = common.builder()?.connect_lazy(common.endpoints.clone())?;
     let registry = client.registry();
@@ -61,6 +60,7 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
         eprintln!("{} is valid", args.config.display());
         return Ok(ExitCode::SUCCESS);
     }
+    let (stop, reloads) = StopSignal::listen_as_daemon()?;
     let offline = offline::start(&client, config.offline.as_ref()).await?;
     let shims = shims.start().await?;
     let _responders = hold::start(responders).await?;

@@ -102,7 +102,7 @@ impl FailureLog {
 
 /// Archives until a signal, or until no member can ever feed this archive.
 pub async fn run(common: &CommonArgs, args: ArchiveRunArgs) -> Result<(), CommandError> {
-    let stop = StopSignal::listen()?;
+    let (stop, _reloads) = StopSignal::listen_as_daemon()?;
     let listener = crate::metrics::bind(args.metrics_listen.as_deref()).await?;
     // A wrong address or login must not leave a directory. An existing archive waits for its cluster instead.
     if !args.to.exists() {

@@ -49,7 +49,7 @@ pub async fn run(
     known: &KnownDatabases,
     once: bool,
 ) -> Result<ExitCode, CommandError> {
-    let stop = StopSignal::listen()?;
+    let (stop, _reloads) = StopSignal::listen_as_daemon()?;
     let participants = known.all()?;
     let is_json = common.is_json();
     if !once {

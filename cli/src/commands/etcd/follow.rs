@@ -44,7 +44,7 @@ pub(super) async fn run(common: &CommonArgs, etcd: ApiCluster, file: &Path) -> R
     let spool =
         ChangeSpool::create(directory(file)).map_err(|error| CommandError::local("write", file, error))?;
     let spool = Arc::new(spool);
-    let stop = StopSignal::listen()?;
+    let (stop, _reloads) = StopSignal::listen_as_daemon()?;
 
     let following = async {
         let (progress, spooling) = if file.exists() {

@@ -44,7 +44,7 @@ pub async fn run(common: &CommonArgs, mut args: OnceArgs) -> ExitResult {
         return list::run(common, name).await;
     }
     check(name, &args)?;
-    let stop = StopSignal::listen()?;
+    let stop = StopSignal::listen_as_wrapper()?;
     let (session, acquire) = lock::open_for(common, &OnceCell::new(), &args.acquire, &stop).await?;
     args.acquire = acquire;
     let job =
@@ -218,7 +218,6 @@ impl OnceJob<'_> {
         let by = lock::metadata(&self.args.acquire);
         let record = |state| JobRecord::new(state, attempt, by.clone(), clock.now_ms(), self.args.keep);
         self.write(hold, Some(&record(JobState::Started))).await?;
-        status::note(self, &JobEvent::Started, clock.now_ms()).await;
         self.inform(&format!("running {name}: attempt {attempt}, fencing token {}", hold.guard().revision));
         let mut variables = lock::prepare_command(self.session, hold, &self.key);
         variables.push(("OARLOCK_ATTEMPT", attempt.to_string()));
@@ -245,7 +244,9 @@ impl OnceJob<'_> {
             let (lost, index, _) = losses.await;
             lock::loss_text(&lost, holds[index].refusal())
         };
-        let ended = child::supervise(running, self.session, self.stop, lost).await?;
+        let noted = status::note(self, &JobEvent::Started, clock.now_ms());
+        let (ended, ()) = tokio::join!(child::supervise(running, self.session, self.stop, lost), noted);
+        let ended = ended?;
 
         let cut_off = matches!(ended, CommandEnd::CutOff(_));
         let (state, code) = match ended {

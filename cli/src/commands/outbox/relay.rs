@@ -191,7 +191,7 @@ pub async fn run(
     routes: Vec<(String, OutboxRoute)>,
     args: RelayArgs,
 ) -> Result<ExitCode, CommandError> {
-    let stop = StopSignal::listen()?;
+    let (stop, _reloads) = StopSignal::listen_as_daemon()?;
     let routes = match OutboxRoute::of(&args)? {
         Some(route) => {
             let meant = known.urls().keys().filter(|name| known.is_selected(name));

@@ -5,7 +5,7 @@ use crate::args::{CommonArgs, PoolJoinArgs};
 use crate::child::{self, CommandSpec, RunningCommand};
 use crate::commands::lock;
 use crate::error::CommandError;
-use crate::output::{say, unix_ms};
+use crate::output::{self, say, unix_ms};
 use crate::stop::StopSignal;
 use bytes::Bytes;
 use oarlock_client::Error;
@@ -23,7 +23,7 @@ const INPUT_GRACE: Duration = Duration::from_secs(2);
 
 /// Takes part in the pool until the command ends or this program is interrupted. Ends with the command's exit code.
 pub async fn run(common: &CommonArgs, args: PoolJoinArgs) -> Result<ExitCode, CommandError> {
-    let stop = StopSignal::listen()?;
+    let stop = StopSignal::listen_as_wrapper()?;
     let session = lock::open(common, args.ttl, &stop).await?;
     let outcome = async {
         let join = session.pool(args.pool.clone()).join(args.instance.clone());
@@ -185,7 +185,6 @@ fn hand_over(handle: MemberHandle, patience: Duration) {
             Err(error) => eprintln!("{error}"),
         }
     });
-    // Last, because printing may block.
     eprintln!("handing over all shards, for at most {}", humantime::format_duration(patience));
 }
 
@@ -247,7 +246,7 @@ async fn read_confirmations(output: ChildStdout, handle: MemberHandle, owned: Co
                 handle.release(shard.to_owned()).await
             }
             _ => {
-                say!("{line}");
+                output::pass_on(&line).await;
                 Ok(())
             }
         };

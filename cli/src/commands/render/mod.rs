@@ -65,7 +65,7 @@ pub async fn run(common: &CommonArgs, args: RenderArgs) -> ExitResult {
     let mut target = TargetFile::new(&args)?;
     // A wrong certificate or password file is no reason to wait for the cluster.
     common.builder().map(drop)?;
-    output::continue_without_reader();
+    output::never_wait();
     if !args.once {
         renderer.follow(&args, TemplateVersions { current: template, next: None }, &mut target).await?;
         return Ok(ExitCode::SUCCESS);

@@ -32,7 +32,6 @@ mod traffic;
 use super::lock;
 use crate::args::{CommonArgs, RunbookRunArgs, RunbookVerb};
 use crate::error::{CommandError, ExitResult};
-use crate::output;
 use crate::stop::StopSignal;
 use file::{Runbook, RunbookAction};
 use oarlock_client::wire::SiteStatusResponse;
@@ -58,8 +57,7 @@ pub async fn run(common: &CommonArgs, verb: RunbookVerb) -> ExitResult {
         let steps = runbook.steps.len();
         return Err(CommandError::Usage(format!("--skip {number}: the steps have the numbers 1 to {steps}")));
     }
-    output::continue_without_reader();
-    let stop = StopSignal::listen()?;
+    let stop = StopSignal::listen_as_wrapper()?;
     // `connect` would wait for a login, which needs a leader.
     let client = common.builder()?.connect_lazy(common.endpoints.clone())?;
     let invocation =

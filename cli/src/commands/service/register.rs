@@ -23,7 +23,7 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 
 /// Registers the instance, and keeps it registered.
 pub(super) async fn run(common: &CommonArgs, args: RegisterArgs) -> Result<ExitCode, CommandError> {
-    let stop = StopSignal::listen()?;
+    let stop = StopSignal::listen_as_wrapper()?;
     if !args.command.is_empty() {
         return run_command(common, &args, &stop).await.map(ExitCode::from);
     }

@@ -30,7 +30,7 @@ pub async fn run(common: &CommonArgs, args: ShimArgs) -> Result<ExitCode, Comman
 }
 
 async fn serve(common: &CommonArgs, args: &ShimRunArgs) -> Result<ExitCode, CommandError> {
-    let stop = StopSignal::listen()?;
+    let (stop, _reloads) = StopSignal::listen_as_daemon()?;
     // A shim starts with its machine, even if the cluster is out of reach.
     let client = common.builder()?.connect_lazy(common.endpoints.clone())?;
     let running = start(prepare(&client, args, common.is_json())?, args).await?;

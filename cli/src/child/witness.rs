@@ -1,0 +1,159 @@
+//! Finds out which signals the command has got from others, so that it gets no request to stop twice.
+//!
+//! A signal does not say whether it was sent to one process or to many. So the witness, a process that does nothing else,
+//! stays in the command's process group with its signals blocked. A signal that is pending there was sent to the whole
+//! group. If it is pending at the keeper, too, which has left the group, it was sent to all processes, as systemd does.
+
+use super::tree;
+use crate::stop::{ENDING_SIGNALS, is_ignored};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal, raise};
+use nix::sys::wait::{WaitStatus, waitpid};
+use nix::unistd::{ForkResult, Pid, fork, getpgrp, getpid, getppid};
+use std::io::{Error, PipeReader, PipeWriter, Read, Write};
+
+/// Name of the witness in lists of processes.
+#[cfg(target_os = "linux")]
+const PROCESS_NAME: &std::ffi::CStr = c"signal-witness";
+/// Signals that programs understand as a request to stop. The first that is pending counts.
+const STOP_REQUESTS: [Signal; 4] = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP];
+
+/// The two processes after [`split`].
+pub(super) enum ForkedRole {
+    Witness(WitnessProcess),
+    Keeper(SignalWitness),
+}
+
+/// Forks the keeper off this process, which becomes the witness. Call it before there is a second thread.
+#[expect(unsafe_code, reason = "the standard library cannot fork")]
+pub(super) fn split() -> Result<ForkedRole, Error> {
+    let watched = ENDING_SIGNALS.iter().copied().filter(|signal| !is_ignored(*signal));
+    let blocked: SigSet = watched.chain([Signal::SIGTSTP, Signal::SIGTTIN, Signal::SIGTTOU]).collect();
+    let original_mask = blocked.thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+    let (reader, writer) = std::io::pipe()?;
+    let process = getpid();
+
+    // SAFETY: this process has only one thread, so the child may do anything.
+    Ok(match unsafe { fork() }? {
+        ForkResult::Parent { child } => {
+            ForkedRole::Witness(WitnessProcess { keeper: child, handled: reader })
+        }
+        ForkResult::Child => ForkedRole::Keeper(SignalWitness {
+            process,
+            group: getpgrp(),
+            original_mask,
+            handled: writer,
+            missed: SigSet::empty(),
+            taken: SigSet::empty(),
+        }),
+    })
+}
+
+/// State of the witness itself.
+pub(super) struct WitnessProcess {
+    keeper: Pid,
+    /// Numbers of the pending signals that the keeper has dealt with.
+    handled: PipeReader,
+}
+
+impl WitnessProcess {
+    /// Waits for the keeper, and ends as it did.
+    pub(super) fn run(mut self) -> Result<u8, Error> {
+        #[cfg(target_os = "linux")]
+        nix::sys::prctl::set_name(PROCESS_NAME)?;
+
+        let mut number = [0];
+        while self.handled.read(&mut number)? == 1 {
+            let signal = Signal::try_from(i32::from(number[0]))?;
+            // The keeper may name a signal twice, and the wait for one that is not pending would never end.
+            if tree::pending_signals(getpid()).contains(signal) {
+                SigSet::from(signal).wait()?;
+            }
+        }
+
+        if let WaitStatus::Exited(_, code) = waitpid(self.keeper, None)? {
+            return Ok(u8::try_from(code).unwrap_or(1));
+        }
+        raise(Signal::SIGKILL)?;
+        Ok(1)
+    }
+}
+
+/// A request to stop that others have sent to the command's process group.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WitnessedRequest {
+    signal: Signal,
+    /// The group that has got it; `None` if all processes have.
+    group: Option<Pid>,
+}
+
+impl WitnessedRequest {
+    /// Returns whether the signal was sent to a process.
+    pub(super) fn was_sent_to(&self, process: &tree::Process) -> bool {
+        self.group.is_none_or(|group| group == process.group)
+    }
+
+    /// Returns whether a process that goes on may have misunderstood the signal: for servers, SIGHUP means "reload".
+    pub(super) fn is_ambiguous(&self) -> bool {
+        self.signal == Signal::SIGHUP
+    }
+
+    /// Returns whether a process needs no SIGTERM. Shells make their background jobs ignore SIGINT, and `nohup` SIGHUP.
+    pub(super) fn has_reached(&self, process: &tree::Process) -> bool {
+        self.was_sent_to(process) && (self.signal == Signal::SIGTERM || !process.ignores(self.signal))
+    }
+}
+
+/// The keeper's access to the witness. Without `/proc`, it never sees a signal.
+pub(super) struct SignalWitness {
+    process: Pid,
+    /// Process group of the witness, in which the command starts.
+    pub group: Pid,
+    /// Blocked signals before the split. The command must start with these.
+    pub original_mask: SigSet,
+    handled: PipeWriter,
+    /// Signals that may have been sent before the command existed.
+    missed: SigSet,
+    /// Signals that the group has got as requests to reload.
+    taken: SigSet,
+}
+
+impl SignalWitness {
+    /// Notes that the command has just started, and may lack the signals so far.
+    pub(super) fn note_start(&mut self) {
+        self.missed = tree::pending_signals(self.process);
+    }
+
+    /// Returns whether the group has got a signal that may have killed processes.
+    pub(super) fn is_disturbed(&self) -> bool {
+        let pending = tree::pending_signals(self.process);
+        let mut deadly = ENDING_SIGNALS.iter().chain(&[Signal::SIGKILL]);
+        deadly.any(|signal| pending.contains(*signal)) || getppid() != self.process
+    }
+
+    /// Returns whether the group has got a signal since the last [`take`](Self::take).
+    pub(super) fn has_seen(&self, signal: Signal) -> bool {
+        tree::pending_signals(self.process).contains(signal)
+    }
+
+    /// Like [`has_seen`](Self::has_seen), and makes the witness forget the signal.
+    pub(super) fn take(&mut self, signal: Signal) -> bool {
+        let is_seen = self.has_seen(signal);
+        if is_seen {
+            let _ = self.handled.write_all(&[signal as u8]);
+            self.missed.remove(signal);
+            self.taken.add(signal);
+        }
+        is_seen
+    }
+
+    /// Returns the request to stop that the command's group has got, if any. `fatal` is the signal of which the command has
+    /// died: that one was no request to reload.
+    pub(super) fn stop_request(&self, fatal: Option<Signal>) -> Option<WitnessedRequest> {
+        let mut pending = tree::pending_signals(self.process);
+        pending.extend(fatal.filter(|signal| self.taken.contains(*signal)));
+        let is_seen = |signal: &Signal| pending.contains(*signal) && !self.missed.contains(*signal);
+        let signal = STOP_REQUESTS.into_iter().find(is_seen)?;
+        let is_for_all = tree::pending_signals(getpid()).contains(signal);
+        Some(WitnessedRequest { signal, group: if is_for_all { None } else { Some(self.group) } })
+    }
+}
