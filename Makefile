@@ -132,6 +132,7 @@ test-optimized: test-programs #t the quick tests, with the optimized server
 GO_CLIENT_TESTS := ./client/go/internal/test.sh
 PYTHON_CLIENT_TESTS := python3 -B -m unittest discover -s client/python/tests -t client/python
 ZOOKEEPER_SUITES := ./tests/conformance/zookeeper/run_suites.py
+WRAPPER_TESTS := ./tests/wrappers/check_wrappers.py
 BOUNDS = ./tests/bounds/run.sh --server $(TEST_PROGRAMS)/oarlockd
 RUN_IGNORED = OARLOCK_PREVIOUS=$$(./deploy/previous.sh) $(DEV_BIN)/run-tests $(1) $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json
 test-rest: setup-tests test-programs previous
@@ -143,6 +144,7 @@ test-rest: setup-tests test-programs previous
 	  --also "$(ZOOKEEPER_SUITES) --quick $(TEST_PROGRAMS)" \
 	  --also "./tests/clients/run.py $(TEST_PROGRAMS)" \
 	  --also "$(BOUNDS) --sample ci --seed 3 --untimed" \
+	  --also "$(WRAPPER_TESTS) $(TEST_PROGRAMS) --sample 24" \
 	  --also "$(GO_CLIENT_TESTS)" \
 	  --also "$(PYTHON_CLIENT_TESTS)"
 
@@ -185,6 +187,10 @@ endif
 places: setup-tests test-programs previous #t the client scenarios in all five places, and with the previous release's libraries
 	OARLOCK_PREVIOUS=$$(./deploy/previous.sh) ./tests/clients/run.py $(TEST_PROGRAMS) --place all
 	./tests/clients/previous_libraries.sh $(TEST_PROGRAMS)
+
+wrappers: setup-tests #t all pairs of wrapper, job, signal and output, as root; or some: make wrappers ONLY="once / su" SEED=7
+	$(DEV_BUILD) $(SERVED)
+	$(WRAPPER_TESTS) $(DEV_BIN) --only "$(ONLY)" $(if $(SEED),--seed $(SEED))
 
 # Each test builds the programs that it starts, with these flags.
 quick: export TEST_CARGO_FLAGS := $(DEV_FLAGS)
@@ -254,7 +260,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 
 NIGHTLY := check-clone check-packages year compat site console test-all test-long test-optimized conformance findings offline recovery planted \
   fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=20" soak-clients \
-  soak-workers outbox half-alive mistakes flipped-bits bounds places etcd-move "controls MINUTES=30"
+  soak-workers outbox half-alive mistakes flipped-bits bounds places wrappers etcd-move "controls MINUTES=30"
 nightly-parts:
 	@printf '%s\n' $(NIGHTLY)
 

@@ -107,6 +107,8 @@ if [ "${1:-}" = --findings ]; then
   need "python3 -c 'import ensurepip'" python3-venv # for Grafana's library of types
 fi
 if [ "${1:-}" = --tests ]; then
+  need "command -v sudo" sudo # runs jobs under the wrappers
+  need "ls /usr/bin/python3" python3 # the jobs of other users
   need "command -v promtool && command -v prometheus" prometheus # tests the alert rules, and the monitor's queries
   need "command -v jq" jq # reads JSON as the documentation does
   need "ls /usr/sbin/nginx" nginx-light # stands before the console in the recommended installation

@@ -81,7 +81,7 @@ collect_files() {
   install -D --strip -t "$usr/bin" "$bin/oarlock" "$bin/oarlockd"
   install -D -t "$usr/sbin" $source/service/oarlock-{setup,restart}
   install -D -m 644 -t "$usr/lib/oarlock" $source/service/common.sh
-  install -D -m 644 -t "$usr/lib/systemd/system" $source/service/oarlock{,-agent,-render@}.service
+  install -D -m 644 -t "$usr/lib/systemd/system" $source/service/oarlock{,-agent,-render@,-run@}.service
   install -D -m 644 -t "$usr/share/oarlock" $source/service/oarlockd.toml
   $source/man_pages.py "$usr/bin/oarlock" "$usr/share/man/man1"
   man_page bin/oarlockd 1 "member of an Oarlock cluster"

@@ -1,6 +1,9 @@
 # shellcheck shell=bash disable=SC2154 # check.sh and common.sh set the variables
 # The Debian packages on one machine: the first lock, wrong settings, upgrade, removal and purge.
 
+# shellcheck source=deploy/packages/check/wrapped.sh
+. "$here/check/wrapped.sh"
+
 first_lock() {
   local install='apt install ./dist/oarlock_*.deb' start='oarlock dev' lock='oarlock lock deploy -- echo "I hold the lock"'
   local command began
@@ -142,6 +145,8 @@ boot one
 install_only
 wrong_settings
 upgrades
+eventually on one oarlock status
+wrapped_service
 removal
 power_off one
 first_lock
