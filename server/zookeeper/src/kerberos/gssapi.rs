@@ -7,6 +7,8 @@
 
 use libloading::Library;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::io::{self, ErrorKind};
+use std::ops::RangeInclusive;
 use std::ptr::{null, null_mut};
 use std::sync::LazyLock;
 
@@ -27,6 +29,25 @@ static FUNCTIONS: LazyLock<Result<GssFunctions, String>> = LazyLock::new(|| {
         )
     })
 });
+
+/// Minor codes that are error numbers of the operating system. Those of Kerberos are far higher.
+const SYSTEM_ERRORS: RangeInclusive<u32> = 1..=255;
+
+/// Reason why a token was not accepted.
+#[derive(Debug)]
+pub(super) enum KerberosFailure {
+    /// The token is wrong, and would be at every member.
+    Token(String),
+    /// This member cannot check tokens now, for example because its disk is full.
+    Member(String),
+}
+
+impl KerberosFailure {
+    pub(super) fn into_message(self) -> String {
+        let (Self::Token(message) | Self::Member(message)) = self;
+        message
+    }
+}
 
 /// A name, a credential or a context of the library.
 type Opaque = *mut c_void;
@@ -105,6 +126,10 @@ functions! {
         context: *mut Opaque, credential: Opaque, input: *const GssBuffer, bindings: Opaque, client: *mut Opaque,
         mechanism: *mut Opaque, output: *mut GssBuffer, flags: *mut u32, seconds: *mut u32, delegated: *mut Opaque
     );
+    gss_inquire_context(
+        context: Opaque, client: *mut Opaque, target: *mut Opaque, seconds: *mut u32, mechanism: *mut Opaque,
+        flags: *mut u32, is_initiator: *mut c_int, is_open: *mut c_int
+    );
     gss_wrap(
         context: Opaque, encrypt: c_int, protection: u32, input: *const GssBuffer, encrypted: *mut c_int,
         output: *mut GssBuffer
@@ -122,7 +147,7 @@ functions! {
 
 impl GssFunctions {
     /// Makes a call with the places for its minor status and its output. Returns the output, or the library's message.
-    fn call(&self, call: impl FnOnce(*mut u32, *mut GssBuffer) -> u32) -> Result<Vec<u8>, String> {
+    fn call(&self, call: impl FnOnce(*mut u32, *mut GssBuffer) -> u32) -> Result<Vec<u8>, KerberosFailure> {
         let mut minor = 0;
         let mut output = GssBuffer::EMPTY;
         let major = call(&mut minor, &mut output);
@@ -133,11 +158,16 @@ impl GssFunctions {
 
         // A mechanism without details has a minor code for "Success".
         let details = if minor == 0 { String::new() } else { self.message(minor, MINOR_CODE) };
-        Err(if matches!(details.as_str(), "" | "Success") {
+        let message = if matches!(details.as_str(), "" | "Success") {
             self.message(major, MAJOR_CODE)
         } else {
             details
-        })
+        };
+
+        // The library also reports some malformed tokens as an invalid argument.
+        let is_system_error = SYSTEM_ERRORS.contains(&minor)
+            && io::Error::from_raw_os_error(minor.cast_signed()).kind() != ErrorKind::InvalidInput;
+        Err(if is_system_error { KerberosFailure::Member(message) } else { KerberosFailure::Token(message) })
     }
 
     fn message(&self, code: u32, kind: c_int) -> String {
@@ -160,11 +190,11 @@ impl GssFunctions {
         }
     }
 
-    fn display(&self, name: &GssObject) -> Result<String, String> {
+    fn display(&self, name: &GssObject) -> Result<String, KerberosFailure> {
         // SAFETY: the name is the library's, and its kind is an optional output.
         let text = self
             .call(|minor, text| unsafe { (self.gss_display_name)(minor, name.pointer, text, null_mut()) })?;
-        String::from_utf8(text).map_err(|_| "the principal is not UTF-8".to_owned())
+        String::from_utf8(text).map_err(|_| KerberosFailure::Token("the principal is not UTF-8".to_owned()))
     }
 }
 
@@ -201,8 +231,8 @@ impl GssCredential {
         keytab: &CStr,
         replay_cache: &CStr,
         principal: Option<&str>,
-    ) -> Result<Self, String> {
-        let gss = FUNCTIONS.as_ref().map_err(String::clone)?;
+    ) -> Result<Self, KerberosFailure> {
+        let gss = FUNCTIONS.as_ref().map_err(|cause| KerberosFailure::Member(cause.clone()))?;
         let mut name = GssObject::new(gss.gss_release_name);
         if let Some(principal) = principal {
             let text = GssBuffer::of(principal.as_bytes());
@@ -235,7 +265,7 @@ impl GssCredential {
     }
 
     /// Returns the principal; the first one in the keytab if the credential is for all.
-    pub(super) fn principal(&self) -> Result<String, String> {
+    pub(super) fn principal(&self) -> Result<String, KerberosFailure> {
         let gss = self.gss;
         let mut name = GssObject::new(gss.gss_release_name);
         // SAFETY: the credential is the library's, and the last three outputs are optional.
@@ -253,7 +283,7 @@ impl GssCredential {
     }
 
     /// Checks a client's first token. Kerberos needs no second one.
-    pub(super) fn accept(&self, token: &[u8]) -> Result<AcceptedTicket, String> {
+    pub(super) fn accept(&self, token: &[u8]) -> Result<AcceptedTicket, KerberosFailure> {
         let gss = self.gss;
         let mut context = GssContext { gss, pointer: null_mut() };
         let mut client = GssObject::new(gss.gss_release_name);
@@ -296,8 +326,29 @@ pub(super) struct GssContext {
 unsafe impl Send for GssContext {}
 
 impl GssContext {
+    /// Returns the principal in the keytab whose key has decrypted the ticket.
+    pub(super) fn target(&mut self) -> Result<String, KerberosFailure> {
+        let gss = self.gss;
+        let mut name = GssObject::new(gss.gss_release_name);
+        // SAFETY: the context is established, and the outputs that are null are optional.
+        gss.call(|minor, _| unsafe {
+            (gss.gss_inquire_context)(
+                minor,
+                self.pointer,
+                null_mut(),
+                &mut name.pointer,
+                null_mut(),
+                null_mut(),
+                null_mut(),
+                null_mut(),
+                null_mut(),
+            )
+        })?;
+        gss.display(&name)
+    }
+
     /// Signs a message for the client.
-    pub(super) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, KerberosFailure> {
         let gss = self.gss;
         // SAFETY: the context is established, and the output that is null is optional.
         gss.call(|minor, output| unsafe {
@@ -307,7 +358,7 @@ impl GssContext {
 
     /// Returns a signature that depends only on the shared key and the next sequence number. It uses that number up, so no
     /// message for the client may follow.
-    pub(super) fn fingerprint(&mut self) -> Result<Vec<u8>, String> {
+    pub(super) fn fingerprint(&mut self) -> Result<Vec<u8>, KerberosFailure> {
         let gss = self.gss;
         // SAFETY: the context is established, and all pointers are valid during the call.
         gss.call(|minor, output| unsafe {
@@ -316,7 +367,7 @@ impl GssContext {
     }
 
     /// Checks a token that the client has signed, and returns its message.
-    pub(super) fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, KerberosFailure> {
         let gss = self.gss;
         // The library may rotate the bytes of a token in place.
         let mut token = token.to_vec();

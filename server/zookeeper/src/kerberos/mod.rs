@@ -14,7 +14,7 @@ mod replays;
 
 use crate::login::SaslStep;
 use bytes::Bytes;
-use gssapi::{AcceptedTicket, GssContext, GssCredential};
+use gssapi::{AcceptedTicket, GssContext, GssCredential, KerberosFailure};
 use names::PrincipalNames;
 use oarlock_base::config::KerberosSettings;
 use oarlock_node::handle::Handle;
@@ -57,7 +57,7 @@ pub(crate) struct KerberosLogin {
 }
 
 /// The result of a token, and the login if that needs another one.
-type LoginProgress = Result<(SaslStep, Option<KerberosLogin>), String>;
+type LoginProgress<Failure = KerberosFailure> = Result<(SaslStep, Option<KerberosLogin>), Failure>;
 
 impl KerberosAcceptor {
     /// Loads the library, and checks the keytab and the rules. Writes no file.
@@ -71,7 +71,8 @@ impl KerberosAcceptor {
         let keytab = gssapi::file_name("FILE", &settings.keytab).map_err(unusable)?;
         let replay_cache = gssapi::file_name("file2", &data_dir.join(REPLAY_CACHE)).map_err(unusable)?;
         let credential = GssCredential::acquire(&keytab, &replay_cache, settings.principal.as_deref());
-        let principal = credential.and_then(|credential| credential.principal()).map_err(unusable)?;
+        let principal = credential.and_then(|credential| credential.principal());
+        let principal = principal.map_err(|failure| unusable(failure.into_message()))?;
 
         let own_realm = principal.rsplit('@').next().unwrap_or_default();
         let names = PrincipalNames::new(settings, settings.realm.as_deref().unwrap_or(own_realm))
@@ -93,14 +94,22 @@ impl KerberosAcceptor {
     /// Checks the next token of a client.
     ///
     /// # Errors
-    /// The cluster cannot tell now whether the login is replayed.
+    /// This member cannot check the token now, or the cluster cannot tell whether the login is replayed.
     pub(crate) async fn step(
         self: Arc<Self>,
         handle: &Handle,
         login: Option<KerberosLogin>,
         token: Bytes,
-    ) -> Result<LoginProgress, Refusal> {
-        let mut progress = self.check_token(login, token).await;
+    ) -> Result<LoginProgress<String>, Refusal> {
+        let mut progress = match self.check_token(login, token).await {
+            Ok(progress) => Ok(progress),
+            Err(KerberosFailure::Token(cause)) => Err(cause),
+            Err(KerberosFailure::Member(cause)) => {
+                return Err(Refusal::Invalid {
+                    what: format!("this member cannot check Kerberos tokens: {cause}"),
+                });
+            }
+        };
         let Ok((_, Some(login))) = &mut progress else { return Ok(progress) };
         let Some(fingerprint) = login.unchecked_fingerprint.take() else { return Ok(progress) };
         let is_replayed = replays::is_replayed(handle, &fingerprint).await?;
@@ -114,7 +123,7 @@ impl KerberosAcceptor {
     /// Passes a token to the library. That takes another thread, because it reads and writes files.
     async fn check_token(self: Arc<Self>, login: Option<KerberosLogin>, token: Bytes) -> LoginProgress {
         if token.len() > TOKEN_BYTES_MAX {
-            return Err(format!("the token has more than {TOKEN_BYTES_MAX} bytes"));
+            return Err(KerberosFailure::Token(format!("the token has more than {TOKEN_BYTES_MAX} bytes")));
         }
         let permit = self.threads.clone().acquire_owned().await;
         let checked = tokio::task::spawn_blocking(move || {
@@ -125,19 +134,51 @@ impl KerberosAcceptor {
                 Some(mut login) => Ok((login.offer()?, Some(login))),
             }
         });
-        checked.await.unwrap_or_else(|_| Err("the member is stopping".to_owned()))
+        checked.await.unwrap_or_else(|_| Err(KerberosFailure::Member("it is stopping".to_owned())))
     }
 
-    /// Checks a ticket. The keytab is opened each time, so a new one needs no restart.
+    /// Opens the keytab for one principal, or for all. Each login does that, so a new keytab needs no restart.
+    fn credential(&self, principal: Option<&str>) -> Result<GssCredential, KerberosFailure> {
+        GssCredential::acquire(&self.keytab, &self.replay_cache, principal).map_err(|failure| {
+            let keytab = self.keytab.to_string_lossy();
+            KerberosFailure::Member(format!("the keytab {keytab} cannot be used: {}", failure.into_message()))
+        })
+    }
+
+    /// Decrypts a ticket with any key of the member's principal.
+    fn decrypt(&self, token: &[u8]) -> Result<AcceptedTicket, KerberosFailure> {
+        let failure = match self.credential(Some(&self.principal))?.accept(token) {
+            Err(failure @ KerberosFailure::Token(_)) => failure,
+            accepted_or_own_fault => return accepted_or_own_fault,
+        };
+
+        // For a named principal, the library tries only the key with the ticket's version, which is often wrong in
+        // keytabs for Active Directory. Without a name it tries all keys. That attempt comes second, because among
+        // principals that share a key, it reports the first one.
+        match self.credential(None)?.accept(token) {
+            Ok(mut ticket) => {
+                if ticket.context.target()? == self.principal {
+                    return Ok(ticket);
+                }
+            }
+            Err(own_fault @ KerberosFailure::Member(_)) => return Err(own_fault),
+            Err(KerberosFailure::Token(_)) => {}
+        }
+
+        // If the keytab has vanished meanwhile, the library has reported a missing key.
+        self.credential(Some(&self.principal))?;
+        Err(failure)
+    }
+
+    /// Checks a ticket.
     fn accept(&self, token: &[u8]) -> LoginProgress {
-        let credential = GssCredential::acquire(&self.keytab, &self.replay_cache, Some(&self.principal))
-            .map_err(|what| format!("the keytab {} cannot be used: {what}", self.keytab.to_string_lossy()))?;
-        let AcceptedTicket { context, principal, reply } = credential.accept(token)?;
+        let AcceptedTicket { context, principal, reply } = self.decrypt(token)?;
         if principal.starts_with("WELLKNOWN/ANONYMOUS@") {
-            return Err("the ticket is anonymous".to_owned());
+            return Err(KerberosFailure::Token("the ticket is anonymous".to_owned()));
         }
         let Some(name) = self.names.name_of(&principal) else {
-            return Err(format!("the principal {principal:?} is neither user@REALM nor service/host@REALM"));
+            let cause = format!("the principal {principal:?} is neither user@REALM nor service/host@REALM");
+            return Err(KerberosFailure::Token(cause));
         };
 
         let mut login = KerberosLogin { context, name, has_offered: false, unchecked_fingerprint: None };
@@ -151,7 +192,7 @@ impl KerberosAcceptor {
 }
 
 impl KerberosLogin {
-    fn offer(&mut self) -> Result<SaslStep, String> {
+    fn offer(&mut self) -> Result<SaslStep, KerberosFailure> {
         self.has_offered = true;
         Ok(SaslStep::Challenge(self.context.wrap(&[NO_SECURITY_LAYER, 0, 0, 0])?.into()))
     }
@@ -162,7 +203,9 @@ impl KerberosLogin {
             [NO_SECURITY_LAYER, _, _, _, ..] => {
                 Ok((SaslStep::Proved { name: self.name, last_token: None }, None))
             }
-            _ => Err("the client wants a security layer; use qop=auth, and TLS".to_owned()),
+            _ => Err(KerberosFailure::Token(
+                "the client wants a security layer; use qop=auth, and TLS".to_owned(),
+            )),
         }
     }
 }

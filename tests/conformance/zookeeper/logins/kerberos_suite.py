@@ -160,6 +160,24 @@ def rotation(checks: LoginChecks, address: str) -> None:
             expect(code_of(old_session.data, "/private"), Code.OK, "a read")
 
 
+def key_versions(checks: LoginChecks) -> None:
+    """Logs in with a keytab whose keys are right, but have another version than in the KDC."""
+    kdc = checks.kdc
+    keytab = kdc.folder / "versions.keytab"
+    kdc.admin("ktadd", "-norandkey", "-k", keytab, SERVER, WEB_SERVER)
+    for principal in (SERVER, WEB_SERVER):
+        kdc.admin("modprinc", "-kvno", "77", principal)
+    kdc.kinit(USER)
+
+    with checks.ensemble(Settings(kerberos=replace(kdc.server_settings(), keytab=keytab))) as ensemble:
+        with checks.check("key-version/differs"):
+            expect_login(ensemble.connect_string, ticket_login(), USER)
+        with checks.check("key-version/differs-for-another-service"):
+            expect_refusal(ensemble.connect_string, ticket_login(WEB_SERVER))
+    # Later parts use the shared keytab.
+    kdc.admin("ktadd", "-norandkey", "-k", kdc.server_keytab, SERVER, WEB_SERVER)
+
+
 def replays(checks: LoginChecks, ensemble: Ensemble) -> None:
     """Sends all tokens of a successful login again. All members have the same principal."""
     first = ensemble.members[1]
@@ -239,7 +257,7 @@ def allow_failed(checks: LoginChecks) -> None:
 
 
 def parts(kind: str, quick: bool) -> list[Callable[[LoginChecks], None]]:
-    selected: list[Callable[[LoginChecks], None]] = [tickets, mandatory]
+    selected: list[Callable[[LoginChecks], None]] = [tickets, mandatory, key_versions]
     if not quick:
         selected += [kazoo, names, allow_failed]
     if kind == "oarlock":

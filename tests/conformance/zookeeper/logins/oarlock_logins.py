@@ -129,6 +129,16 @@ def expect_logged_refusal(kdc: Kdc, ensemble: Ensemble, login: Login, cause: str
     expect([secret for secret in secrets(kdc, login) if secret in log], [], "secrets in the log")
 
 
+def expect_disconnect(ensemble: Ensemble, cause: str) -> None:
+    """Expects that a right login gets no answer, so that the client tries another member, and that the log has `cause`."""
+    counted = failed_logins(ensemble)
+    with WireSession(ensemble.connect_string) as session, contextlib.suppress(ConnectionError):
+        code = ticket_login().run(session)
+        require(False, f"the member has answered with {code}")
+    wait_until(lambda: re.search(f"cannot check Kerberos tokens: .*{cause}", ensemble.log(1)), "a line in the log", timeout=10)
+    expect(failed_logins(ensemble), counted, "zk_auth_failed_count")
+
+
 def failures(checks: LoginChecks) -> None:
     kdc = checks.kdc
     with checks.ensemble(Settings(kerberos=kdc.server_settings(), sasl_users={DIGEST_USER: PASSWORD})) as ensemble:
@@ -152,7 +162,14 @@ def failures(checks: LoginChecks) -> None:
             kdc.kinit(USER)
             with contextlib.ExitStack() as undo:
                 undo.callback(kdc.server_keytab.rename(kdc.folder / "moved.keytab").rename, kdc.server_keytab)
-                expect_refusal(address, ticket_login())
+                expect_disconnect(ensemble, "keytab")
+            expect_login(address, ticket_login(), USER)
+        with checks.check("replay-cache/full-disk"):
+            (cache,) = ensemble.folder.rglob("kerberos-replays")
+            with contextlib.ExitStack() as undo:
+                undo.callback(cache.rename(kdc.folder / "moved-replays").replace, cache)
+                cache.symlink_to("/dev/full")
+                expect_disconnect(ensemble, "No space left")
             expect_login(address, ticket_login(), USER)
 
         with checks.check("access/name-comes-from-the-ticket"):
