@@ -33,4 +33,5 @@ mod shared_answer;
 mod socket;
 
 pub use kerberos::KerberosAcceptor;
+pub use kerberos::names::check_name_rules;
 pub use port::{ZooKeeperPort, ZooKeeperPortSetup};

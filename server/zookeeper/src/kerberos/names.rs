@@ -7,6 +7,12 @@
 use oarlock_base::config::KerberosSettings;
 use regex_lite::Regex;
 
+/// Java's names of the POSIX classes, as in `\p{Lower}`. Like those of `regex_lite`, they have only ASCII characters.
+const POSIX_CLASSES: [&str; 13] = [
+    "Lower", "Upper", "ASCII", "Alpha", "Digit", "Alnum", "Punct", "Graph", "Print", "Blank", "Cntrl",
+    "XDigit", "Space",
+];
+
 /// The rules for names.
 #[derive(Debug)]
 pub(crate) struct PrincipalNames {
@@ -37,13 +43,7 @@ struct NameSubstitution {
 impl PrincipalNames {
     /// Reads the rules. The error quotes the rule that is wrong.
     pub(crate) fn new(settings: &KerberosSettings, local_realm: &str) -> Result<Self, String> {
-        let mut rules = Vec::new();
-        let mut rest = settings.rules.trim();
-        while !rest.is_empty() {
-            let (rule, after) = parse_rule(rest).map_err(|what| format!("{what} at {rest:?}"))?;
-            rules.push(rule);
-            rest = after.trim_start();
-        }
+        let rules = parse_rules(&settings.rules)?;
         let KerberosSettings { removes_host, removes_realm, .. } = *settings;
         Ok(Self { rules, local_realm: local_realm.to_owned(), removes_host, removes_realm })
     }
@@ -109,6 +109,53 @@ fn expand<'a>(template: &str, value: impl Fn(usize) -> Option<&'a str>) -> Optio
     Some(text)
 }
 
+/// Checks that a member can use these rules of `auth_to_local`.
+///
+/// # Errors
+/// The reason, with the rule that is wrong.
+pub fn check_name_rules(text: &str) -> Result<(), String> {
+    parse_rules(text).map(drop)
+}
+
+fn parse_rules(text: &str) -> Result<Vec<NameRule>, String> {
+    let mut rules = Vec::new();
+    let mut rest = text.trim();
+    while !rest.is_empty() {
+        let (rule, after) = parse_rule(rest).map_err(|what| format!("{what} at {rest:?}"))?;
+        rules.push(rule);
+        rest = after.trim_start();
+    }
+    Ok(rules)
+}
+
+/// Rewrites the quotes `\Q…\E` and the POSIX classes of a Java pattern in the syntax of `regex_lite`.
+fn translate_pattern(java: &str) -> String {
+    let mut pattern = String::new();
+    let mut is_in_class = false;
+    let mut rest = java;
+    while let Some(character) = rest.chars().next() {
+        let posix_class = rest.strip_prefix(r"\p{").and_then(|inside| inside.split_once('}'));
+        if let Some(inside) = rest.strip_prefix(r"\Q") {
+            // Without `\E`, the quote lasts to the end.
+            let (quoted, after) = inside.split_once(r"\E").unwrap_or((inside, ""));
+            pattern += &regex_lite::escape(quoted);
+            rest = after;
+        } else if let Some((name, after)) = posix_class.filter(|(name, _)| POSIX_CLASSES.contains(name)) {
+            let class = format!("[:{}:]", name.to_lowercase());
+            pattern += &if is_in_class { class } else { format!("[{class}]") };
+            rest = after;
+        } else {
+            // An escaped character stays with its backslash, so that it neither begins a quote nor ends a class.
+            let count = if character == '\\' { 2 } else { 1 };
+            let length = rest.chars().take(count).map(char::len_utf8).sum();
+            is_in_class = character == '[' || is_in_class && character != ']';
+            pattern += &rest[..length];
+            rest = &rest[length..];
+        }
+    }
+    pattern
+}
+
 /// Reads the first rule of a text, and returns it with the rest.
 fn parse_rule(text: &str) -> Result<(NameRule, &str), String> {
     const SYNTAX: &str = "expected DEFAULT or RULE:[COUNT:FORMAT](FILTER)s/FROM/TO/";
@@ -129,7 +176,7 @@ fn parse_rule(text: &str) -> Result<(NameRule, &str), String> {
     let mut filter = None;
     if let Some(inside) = rest.strip_prefix('(') {
         let (text, after) = inside.split_once(')').ok_or(SYNTAX)?;
-        filter = Some(pattern(&format!("^(?:{text})$"))?);
+        filter = Some(pattern(&format!("^(?:{})$", translate_pattern(text)))?);
         rest = after;
     }
 
@@ -137,7 +184,7 @@ fn parse_rule(text: &str) -> Result<(NameRule, &str), String> {
     if let Some(inside) = rest.strip_prefix("s/") {
         let (from, inside) = inside.split_once('/').ok_or(SYNTAX)?;
         let (to, flags) = inside.split_once('/').ok_or(SYNTAX)?;
-        let from = pattern(from)?;
+        let from = pattern(&translate_pattern(from))?;
         check(to, from.captures_len() - 1)?;
         substitution = Some(NameSubstitution { from, to: to.to_owned(), is_global: flags.starts_with('g') });
         rest = flags.strip_prefix('g').unwrap_or(flags);
@@ -163,7 +210,14 @@ mod tests {
     #[test]
     fn only_a_rule_shortens_a_principal() {
         let custom = "RULE:[2:$1@$0](rs@AWAY)s/.*/hbase/ RULE:[1:$1@$0](.*@AWAY)s/(.*)@.*/$1_away/DEFAULT";
+        let quoted = r"RULE:[1:$1@$0](.*@\QAWAY.TEST\E$)s/@\QAWAY.TEST\E$//";
+        let classes = r"RULE:[1:$1](\p{Lower}[\p{Digit}_]+\Q.)s/\p{Punct}//g";
         for (rules, removed, principal, name) in [
+            (quoted, "realm", "ann@AWAY.TEST", Some("ann")),
+            (quoted, "realm", "ann@AWAY-TEST", Some("ann@AWAY-TEST")),
+            (classes, "realm", "a1_2.@AWAY", Some("a12")),
+            (classes, "realm", "A1_2.@AWAY", Some("A1_2.@AWAY")),
+            (classes, "realm", "a1_2x@AWAY", Some("a1_2x@AWAY")),
             ("DEFAULT", "", "kafka/h@HOME", Some("kafka/h@HOME")),
             ("DEFAULT", "host", "kafka/h@HOME", Some("kafka@HOME")),
             ("DEFAULT", "realm", "kafka/h@HOME", Some("kafka/h")),
