@@ -50,6 +50,21 @@ pub(super) async fn serve(
     }
 }
 
+/// Refuses to end the freeze of a way back for anybody but `oarlock`. People on call answer any alarm with `etcdctl alarm
+/// disarm`, and the export would then lack the later writes.
+pub(super) fn protect_freeze(request: &Request<AlarmRequest>) -> Result<(), Status> {
+    let message = request.get_ref();
+    let alarm = kind(message.alarm()).map(|kind| Alarm { node: MemberId(message.member_id), kind });
+    let ends_freeze = message.action() == AlarmAction::Deactivate && alarm == Some(Alarm::FREEZE);
+    if ends_freeze && !request.metadata().contains_key(oarlock_proto::ETCD_MOVE_HEADER) {
+        return Err(Status::failed_precondition(
+            "etcdserver: this alarm freezes the cluster for a move to etcd or ZooKeeper. To give up that move, run \
+             `oarlock etcd freeze --oarlock --undo`",
+        ));
+    }
+    Ok(())
+}
+
 /// Returns all alarms in the format of etcd's status.
 pub(super) fn texts(node: &MemberStatus) -> Vec<String> {
     let all = node.conditions.alarms.iter().copied().chain(own_alarm(node));

@@ -7,7 +7,7 @@ use crate::auth::unknown_certificate_user;
 use oarlock_node::request::{MemberReply, Refusal};
 use oarlock_types::Rejection;
 use oarlock_types::auth::AuthRejection;
-use oarlock_types::command::{AlarmKind, FreezeCause, MembershipObstacle};
+use oarlock_types::command::{Alarm, AlarmKind, MembershipObstacle};
 use oarlock_types::limits::{DELETE_RANGE_KEYS_MAX, RANGE_BYTES_MAX};
 use oarlock_types::match_rejection;
 use std::sync::Arc;
@@ -148,6 +148,10 @@ pub fn refusal_to_status(refusal: &Refusal) -> Status {
         | Refusal::OverQuota { .. }
         | Refusal::MajorityFull
         | Refusal::Alarmed { kind: AlarmKind::NoSpace, .. } => NO_SPACE,
+        // "Corrupt cluster" would tell the people on call to restore a backup.
+        Refusal::Alarmed { node, kind: AlarmKind::Corrupt } if *node == Alarm::FREEZE.node => {
+            return Status::unavailable(format!("etcdserver: {refusal}"));
+        }
         Refusal::Alarmed { kind: AlarmKind::Corrupt, .. } => CORRUPT,
         Refusal::Lagging { .. } => return Status::resource_exhausted(format!("etcdserver: {refusal}")),
         Refusal::TooEarly { .. } => return Status::unimplemented(format!("etcdserver: {refusal}")),
@@ -205,9 +209,8 @@ pub fn rejection_to_status(rejection: &Rejection) -> Status {
         Rejection::SessionExists { .. } => LEASE_EXISTS,
         Rejection::MemberNotFound { .. } => MEMBER_NOT_FOUND,
         Rejection::EtcdMove(reason) => return Status::failed_precondition(reason),
-        Rejection::Frozen(FreezeCause::Alarm) => CORRUPT,
         Rejection::Paused
-        | Rejection::Frozen(FreezeCause::FollowsEtcd)
+        | Rejection::Frozen(_)
         | Rejection::Succeeded { .. }
         | Rejection::DeadlinePassed { .. } => {
             return Status::unavailable(format!("etcdserver: {rejection}"));

@@ -66,11 +66,11 @@ impl Maintenance for EtcdMaintenanceService {
 
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
         let client = self.door.identify_operator(request.metadata())?;
-        let request = request.into_inner();
-        if request.action() != AlarmAction::Get {
+        if request.get_ref().action() != AlarmAction::Get {
             self.door.check(&client, AdminAction::SetAlarm).await?;
+            alarms::protect_freeze(&request)?;
         }
-        let alarms = alarms::serve(&self.door, &client, &request).await?;
+        let alarms = alarms::serve(&self.door, &client, request.get_ref()).await?;
         Ok(Response::new(pb::AlarmResponse { header: Some(self.door.header_now()), alarms }))
     }
 
