@@ -1,4 +1,4 @@
-//! Reads the snapshots and data directories of etcd 3.4 to 3.6, and writes snapshots that etcd's tools restore.
+//! Reads the snapshots and data directories of etcd 3.4 to 3.7, and writes snapshots that etcd's tools restore.
 //!
 //! [`open`] never changes its sources. It does not replay etcd's write-ahead log (WAL), but refuses a database that
 //! may lack one of its entries. Keys and their history are streamed; only leases, users and roles are held in memory.

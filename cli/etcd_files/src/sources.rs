@@ -25,10 +25,10 @@ pub fn open(
     };
 
     if let Some(version) = &database.storage_version
-        && !["3.5.", "3.6."].iter().any(|known| version.starts_with(known))
+        && !["3.5.", "3.6.", "3.7."].iter().any(|known| version.starts_with(known))
     {
         report(OpenEvent::Warning(&format!(
-            "the data comes from etcd {version}, and only 3.4 to 3.6 are tested. Compare the result with the running \
+            "the data comes from etcd {version}, and only 3.4 to 3.7 are tested. Compare the result with the running \
              etcd by `oarlock etcd verify`"
         )));
     }

@@ -25,20 +25,24 @@ pub enum EtcdVerb {
     ///
     /// Takes etcd's files, or a running etcd. --endpoints may name Oarlock or etcd. Leases that have had the time to
     /// expire may be missing there, and users may have built-in roles, too. Ends with exit code 4 if anything else differs.
+    /// Of a running etcd, it compares the keys of every member, and the last 1,000 revisions.
     Verify {
         /// etcd's files, as for `import`.
-        #[arg(
-            value_name = "SOURCE",
-            required_unless_present = "etcd_endpoints",
-            conflicts_with = "etcd_endpoints"
-        )]
+        #[arg(value_name = "SOURCE", required_unless_present = "etcd_endpoints")]
         sources: Vec<PathBuf>,
         /// The running etcd.
         #[command(flatten)]
         etcd: EtcdServerArgs,
-        /// Leave out the history. A running etcd needs much time and memory to send a long one.
+        /// Leave out the history.
         #[arg(long)]
         skip_history: bool,
+        /// Compare all revisions of a running etcd. A long history can block etcd's writes for seconds at a time.
+        #[arg(long, conflicts_with = "skip_history")]
+        whole_history: bool,
+        /// Check an export, before you stop Oarlock: Oarlock is frozen, and the export has all its writes. With
+        /// --etcd-endpoints, before clients use etcd: Oarlock has stopped, and every member of etcd has the export's keys.
+        #[arg(long, requires = "sources", conflicts_with_all = ["skip_history", "whole_history"])]
+        way_back: bool,
     },
     /// Convert a snapshot of Oarlock into one that etcd restores.
     Export {
@@ -54,7 +58,8 @@ pub enum EtcdVerb {
     /// Import a running etcd, and pass on its changes until `switch`.
     ///
     /// Writes a snapshot, waits until you have restored it with --continue and started the cluster, and then keeps that
-    /// cluster up to date. Changes nothing in etcd. If the file exists, it resumes.
+    /// cluster up to date. Changes nothing in etcd. It resumes if the file is one that it has written for this etcd, and
+    /// refuses any other.
     Follow {
         /// The running etcd.
         #[command(flatten)]
@@ -62,6 +67,9 @@ pub enum EtcdVerb {
         /// The snapshot file to create. Temporary files are made beside it.
         #[arg(long, value_name = "FILE")]
         to: PathBuf,
+        /// Only wait until another `follow` has written the file. Fails if the file is anything else.
+        #[arg(long)]
+        wait_for_file: bool,
     },
     /// Let the cluster that follows etcd take its place.
     ///
@@ -73,6 +81,9 @@ pub enum EtcdVerb {
         /// The running etcd.
         #[command(flatten)]
         etcd: EtcdServerArgs,
+        /// The command of `switch --route`, which sends the clients back to etcd.
+        #[arg(long, value_name = "COMMAND")]
+        route: Option<String>,
     },
     /// Stop all writes and expiries with the alarm CORRUPT, so that a snapshot has every write.
     Freeze {
@@ -97,6 +108,10 @@ pub struct EtcdSwitchArgs {
     /// Shell command that stops all members of etcd. Without it, stop them yourself when you are told to.
     #[arg(long, value_name = "COMMAND")]
     pub stop_etcd: Option<String>,
+    /// Shell command that sets your load balancer. It gets one argument: `none` just before the freeze, to make requests
+    /// wait; then `oarlock`, or `etcd` if the switch fails. Without it, a frozen etcd answers writes with "corrupt cluster".
+    #[arg(long, value_name = "COMMAND")]
+    pub route: Option<String>,
     /// Finish an interrupted switch without etcd, and without --stop-etcd. You promise that all its members have stopped
     /// while they were frozen.
     #[arg(long)]
@@ -106,7 +121,7 @@ pub struct EtcdSwitchArgs {
 /// The connection to a running etcd.
 #[derive(Debug, Args)]
 pub struct EtcdServerArgs {
-    /// Client addresses of etcd's members, separated by commas. Do not name a balancer.
+    /// Client addresses of etcd's members, separated by commas. Do not name a balancer, or a Unix socket.
     #[arg(long, value_name = "URLS")]
     pub etcd_endpoints: Option<String>,
     /// The CA certificates of etcd (PEM).

@@ -30,9 +30,16 @@ pub enum ZooKeeperVerb {
         /// The files to compare.
         #[command(flatten)]
         files: ZooKeeperFilesArgs,
-        /// Address of the server's port for ZooKeeper's clients.
-        #[arg(long, value_name = "HOST:PORT")]
-        server: String,
+        /// Address of the server's port for ZooKeeper's clients. Separate several servers by commas.
+        #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required_unless_present = "way_back")]
+        server: Vec<String>,
+        /// Fail unless the old ZooKeeper servers at these addresses, separated by commas, have stopped.
+        #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with = "way_back")]
+        stopped: Vec<String>,
+        /// Check an export, before you stop Oarlock: Oarlock is frozen, and the export has all its writes. With --server,
+        /// before clients use ZooKeeper: Oarlock has stopped, and ZooKeeper has the export's znodes.
+        #[arg(long)]
+        way_back: bool,
         /// The port has TLS. --cacert and --cert apply, and the certificate names the user.
         #[arg(long)]
         secure: bool,

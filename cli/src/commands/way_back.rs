@@ -1,8 +1,16 @@
-//! Checks that `etcd export` and `zookeeper export` share.
+//! Checks that the ways back to etcd and to ZooKeeper share.
 
 use crate::error::CommandError;
 use oarlock_state::Machine;
 use oarlock_types::command::FreezeCause;
+use serde::{Deserialize, Serialize};
+
+/// A cluster of Oarlock at one revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OarlockPosition {
+    pub(super) cluster_id: u64,
+    pub(super) revision: u64,
+}
 
 /// Returns a line for each kind of object that a snapshot has at least once.
 pub(super) fn describe_counts(counts: &[(&str, u64)]) -> Vec<String> {

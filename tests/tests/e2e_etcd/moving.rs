@@ -1,7 +1,12 @@
 //! Moves the kept snapshots of real etcd servers to Oarlock, and back. `tests/conformance/from_etcd` moves running ones.
 
+use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
 use oarlock_proto::etcd::etcdserverpb::auth_client::AuthClient;
-use oarlock_proto::etcd::etcdserverpb::{AuthRoleRevokePermissionRequest, AuthenticateRequest};
+use oarlock_proto::etcd::etcdserverpb::kv_client::KvClient;
+use oarlock_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
+use oarlock_proto::etcd::etcdserverpb::{
+    AlarmRequest, AuthRoleRevokePermissionRequest, AuthenticateRequest, PutRequest,
+};
 use oarlock_test_cluster::{Cluster, DEFAULT_ELECTIONS, Oarlock, eventually_blocking, root};
 use std::time::Duration;
 
@@ -107,6 +112,61 @@ async fn the_export_drops_nothing_unless_it_is_told_to() {
     oarlock.text(&["etcd", "export", &saved, "--to", &exported, "--drop-unsupported"]);
     let read_back = oarlock.json(&["etcd", "import", &exported, "--dry-run"]);
     assert_eq!((read_back["keys"].as_u64(), read_back["leases"].as_u64()), (Some(4), Some(1)), "{read_back}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_export_of_the_present_freeze_passes_for_the_way_back() {
+    let (cluster, oarlock) = start_imported(&kept_snapshot("3.6")).await;
+    let [saved, exported] = ["back.oar", "back.db"].map(|name| file_of(&cluster, name));
+    let freeze = as_root(&["etcd", "freeze", "--oarlock"]);
+    let verify = as_root(&["etcd", "verify", &exported, "--way-back"]);
+    oarlock.text(&freeze);
+    oarlock.text(&as_root(&["snapshot", "save", &saved]));
+    oarlock.text(&["etcd", "export", &saved, "--to", &exported]);
+    oarlock.text(&verify);
+
+    // The first two changes take no revision.
+    for (change, reason) in [
+        (&["auth", "add", "late", "--no-password"][..], "differences"),
+        (&["auth", "remove", "late"], "differences"),
+        (&["put", "/app/later", "1"], "but Oarlock is frozen at revision"),
+    ] {
+        oarlock.text(&[&freeze[..], &["--undo"]].concat());
+        assert!(oarlock.fails(4, &verify).contains("not frozen"));
+        oarlock.text(&as_root(change));
+        oarlock.text(&freeze);
+        let refused = oarlock.fails(4, &verify);
+        assert!(refused.contains(reason), "{refused}");
+    }
+
+    // No other file passes for that of `follow`, whatever etcd would say.
+    for file in [&saved, &file_of(&cluster, "moved.oar")] {
+        let refused =
+            oarlock.fails(4, &["etcd", "follow", "--etcd-endpoints", &cluster.endpoints()[0], "--to", file]);
+        assert!(refused.contains("has not written it"), "{refused}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn etcds_clients_cannot_end_the_freeze_and_are_not_told_of_corruption() {
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    oarlock.retry(&["etcd", "freeze", "--oarlock"]).await;
+    let channel = cluster.members[0].channel().await.expect("it serves");
+
+    let mut maintenance = MaintenanceClient::new(channel.clone());
+    let listed = maintenance.alarm(AlarmRequest::default()).await.expect("listed").into_inner().alarms[0];
+    let disarm = AlarmRequest {
+        action: AlarmAction::Deactivate.into(),
+        member_id: listed.member_id,
+        alarm: listed.alarm,
+    };
+    let refused = maintenance.alarm(disarm).await.expect_err("only --undo ends the freeze");
+    assert!(refused.message().contains("--undo"), "{refused}");
+
+    let put = PutRequest { key: "k".into(), ..Default::default() };
+    let refused = KvClient::new(channel).put(put).await.expect_err("it is still frozen");
+    assert_eq!(refused.code(), tonic::Code::Unavailable, "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

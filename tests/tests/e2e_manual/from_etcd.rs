@@ -15,7 +15,12 @@ fn a_running_etcd_moves_to_the_installation_and_back() {
     }
     installation
         .succeeds("etcd --data-dir etcd-data --unsafe-no-fsync >etcd.log 2>&1 & echo kill -9 $! >stop-etcd");
-    installation.succeeds("chmod +x stop-etcd");
+    installation.succeeds("echo 'echo $1 >>routes' >route");
+    installation.succeeds(
+        "echo 'etcdutl snapshot restore $1 --data-dir etcd-back --initial-cluster-token back || exit
+        etcd --data-dir etcd-back --unsafe-no-fsync >etcd.log 2>&1 &' >start-etcd",
+    );
+    installation.succeeds("chmod +x stop-etcd route start-etcd");
     installation.wait_for("etcdctl put /app/limit 100", |_| true);
     for heading in ["Rehearse", "Prepare", "Follow etcd"] {
         installation.follow_page(MIGRATION_PAGE, heading);
@@ -32,7 +37,8 @@ fn a_running_etcd_moves_to_the_installation_and_back() {
     let refused = installation.run(&format!("{at_oarlock} put /app/limit 0"));
     assert!(refused.code != Some(0) && refused.printed.contains("follows etcd"), "{}", refused.printed);
 
-    let mistyped = installation.run("oarlock etcd switch \"${etcd[@]}\" --stop-etcd ./stop-ectd");
+    let mistyped =
+        installation.run("oarlock etcd switch \"${etcd[@]}\" --route ./route --stop-etcd ./stop-ectd");
     assert!(mistyped.printed.contains("etcd takes writes again"), "{}", mistyped.printed);
 
     installation.follow_page(MIGRATION_PAGE, "Switch over");
@@ -42,8 +48,8 @@ fn a_running_etcd_moves_to_the_installation_and_back() {
     let before = installation.succeeds(&read.replace("etcdctl", at_oarlock));
 
     installation.follow_page(MIGRATION_PAGE, "Go back");
-    installation.succeeds("etcd --data-dir etcd-back --unsafe-no-fsync >etcd.log 2>&1 & true");
-    installation.wait_for(read, |found| found == before);
+    assert_eq!(installation.succeeds(read), before);
+    assert_eq!(installation.succeeds("cat routes"), "none\netcd\nnone\noarlock\netcd\n");
 
     // A reboot starts the stale members again. They must not pass for a finished move, even without their alarm.
     installation.succeeds("for m in 1 2 3; do ssh root@10.0.0.$m systemctl start --no-block oarlock; done");

@@ -7,7 +7,7 @@ use crate::text::shell_word;
 use std::path::PathBuf;
 
 /// Appends advice to the message of an error.
-pub(super) fn with_advice(error: CommandError, advice: &str) -> CommandError {
+pub(in crate::commands) fn with_advice(error: CommandError, advice: &str) -> CommandError {
     match error {
         CommandError::ConditionFailed(message) => {
             CommandError::ConditionFailed(format!("{message}\n{advice}"))
@@ -20,14 +20,19 @@ pub(super) fn with_advice(error: CommandError, advice: &str) -> CommandError {
 pub(super) fn ways_on(args: &EtcdSwitchArgs) -> String {
     let switch = command(args, "switch");
     let ways = [
-        format!("  to finish while etcd runs: {switch}{}", flag("--stop-etcd", &args.stop_etcd)),
+        format!("  to finish while etcd runs: {}", same_switch(args)),
         format!("  to finish once all its members have stopped: {switch} --etcd-is-stopped"),
         format!("  to go back while etcd runs: {}", command(args, "cancel")),
     ];
     ways.join("\n")
 }
 
-/// Returns a verb of `oarlock etcd` with the flags that lead to both clusters.
+/// Returns the command that begins this switch again.
+pub(super) fn same_switch(args: &EtcdSwitchArgs) -> String {
+    format!("{}{}", command(args, "switch"), flag("--stop-etcd", &args.stop_etcd))
+}
+
+/// Returns a verb of `oarlock etcd` with the flags that lead to both clusters, and to the load balancer.
 pub(super) fn command(args: &EtcdSwitchArgs, verb: &str) -> String {
     let EtcdServerArgs { etcd_endpoints, etcd_cacert, etcd_cert, etcd_key, etcd_user, etcd_password_file } =
         &args.etcd;
@@ -41,6 +46,7 @@ pub(super) fn command(args: &EtcdSwitchArgs, verb: &str) -> String {
         file("--etcd-key", etcd_key),
         flag("--etcd-user", etcd_user),
         file("--etcd-password-file", etcd_password_file),
+        flag("--route", &args.route),
     ];
     format!("{} etcd {verb}{}", program_with_connection(), flags.concat())
 }

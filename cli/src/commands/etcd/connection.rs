@@ -52,7 +52,16 @@ impl ApiCallError {
         let is_overloaded = ["too many requests", "context deadline", "context canceled"]
             .iter()
             .any(|text| self.message.contains(text));
-        self.is_of_connection || has_passing_code || is_overloaded || self.needs_login()
+        self.is_of_connection
+            || has_passing_code
+            || is_overloaded
+            || self.needs_login()
+            || self.is_of_learner()
+    }
+
+    /// Returns true if a learner has refused a call that the next endpoint may answer.
+    fn is_of_learner(&self) -> bool {
+        self.message.contains("not supported for learner")
     }
 
     pub(super) fn is_compacted(&self) -> bool {
@@ -62,7 +71,7 @@ impl ApiCallError {
     fn is_denied(&self) -> bool {
         let has_no_user =
             ["user name is empty", "user name not found"].iter().any(|text| self.message.contains(text));
-        self.code == Code::PermissionDenied || has_no_user
+        (self.code == Code::PermissionDenied || has_no_user) && !self.is_of_learner()
     }
 
     fn needs_login(&self) -> bool {
@@ -266,9 +275,11 @@ impl ApiCluster {
         if self.urls.iter().any(|url| url.starts_with("https://")) {
             builder = builder.tls(self.tls.clone());
         }
+        // After a learner's refusal, the next login must begin at another endpoint.
+        let mut urls = self.urls.to_vec();
+        urls.rotate_left(self.turn.load(Relaxed) % self.urls.len());
         // The login must end before its attempt does, so that its own error is reported.
-        let client =
-            builder.connect_lazy(self.urls.to_vec()).map_err(failed)?.with_deadline(self.timeout * 3 / 4);
+        let client = builder.connect_lazy(urls).map_err(failed)?.with_deadline(self.timeout * 3 / 4);
         let token = client.token().await.map_err(failed)?.and_then(|token| token.parse().ok());
         *self.login.lock().expect("no code panics with it") = Some(token.clone());
         Ok(token)

@@ -1,5 +1,6 @@
 //! etcd follow: imports a running etcd, and passes on its changes until Oarlock has taken its place.
 
+use super::advice::with_advice;
 use super::connection::{ApiCallError, ApiCluster, CallResult};
 use super::follower::{MovePair, replay_error};
 use super::import::{ImportTarget, convert};
@@ -8,6 +9,7 @@ use super::spool::ChangeSpool;
 use super::watch::ChangeFeed;
 use crate::args::CommonArgs;
 use crate::commands::scratch_directory::ScratchDirectory;
+use crate::commands::scratch_state::ScratchState;
 use crate::commands::snapshot::{check_new_file, directory, progress_bar};
 use crate::error::CommandError;
 use crate::stop::StopSignal;
@@ -17,6 +19,7 @@ use oarlock_proto::etcd::etcdserverpb::SnapshotResponse;
 use oarlock_proto::methods::decode;
 use oarlock_proto::unstable::migration::ProgressResponse;
 use oarlock_proto::unstable::migration::progress_response::Phase;
+use oarlock_state::etcd_move;
 use oarlock_types::Revision;
 use oarlock_types::etcd_move::{EtcdMove, EtcdMoveOp, EtcdMovePhase};
 use std::io::Write;
@@ -34,6 +37,8 @@ const UPKEEP_EVERY: Duration = Duration::from_secs(1);
 const UPKEEP_PAUSE_FACTOR: u32 = 5;
 /// Time between two warnings about a lasting failure, and between two reports of the lag.
 const REPORT_EVERY: Duration = Duration::from_secs(15);
+/// The remedy for a file that is not of this move.
+const USE_ANOTHER_FILE: &str = "Do not restore this file, or both clusters may take writes. Delete it, and run `oarlock etcd follow` again";
 
 /// The task that watches etcd into the spool. It ends only with an error.
 type SpoolingTask = JoinHandle<Result<(), CommandError>>;
@@ -48,6 +53,12 @@ pub(super) async fn run(common: &CommonArgs, etcd: ApiCluster, file: &Path) -> R
 
     let following = async {
         let (progress, spooling) = if file.exists() {
+            let of_file = move_of_file(file, &stop)?;
+            // Once Oarlock has opened, there is no etcd to ask.
+            if !pair.oarlock.progress().await.is_ok_and(|found| found.phase() == Phase::Opened) {
+                check_same_etcd(&pair.etcd, file, of_file).await?;
+            }
+
             eprintln!("{} exists, so this resumes the move", file.display());
             let progress =
                 wait_for_oarlock(&pair.oarlock, file, |found| found.phase() != Phase::NoMove).await;
@@ -64,6 +75,44 @@ pub(super) async fn run(common: &CommonArgs, etcd: ApiCluster, file: &Path) -> R
     stop.run_unless_stopped("following etcd; the same command resumes", following).await?;
     eprintln!("Oarlock has taken etcd's place");
     Ok(())
+}
+
+/// Waits until the file exists, and checks that `follow` has written it for this etcd.
+pub(super) async fn wait_for_file(etcd: &ApiCluster, file: &Path) -> Result<(), CommandError> {
+    if !file.exists() {
+        eprintln!("waiting until `oarlock etcd follow` has written {}", file.display());
+    }
+    while !file.exists() {
+        sleep(LOOK_EVERY).await;
+    }
+    check_same_etcd(etcd, file, move_of_file(file, &StopSignal::listen()?)?).await
+}
+
+/// Reads the move with which a file of `follow` begins. Fails for any other file.
+fn move_of_file(file: &Path, stop: &StopSignal) -> Result<EtcdMove, CommandError> {
+    let unpacked = ScratchState::unpack(file, directory(file), stop);
+    let (state, _) = unpacked
+        .map_err(|error| if stop.is_requested() { error } else { with_advice(error, USE_ANOTHER_FILE) })?;
+    match etcd_move::progress(&state.store) {
+        Some(of_file) if etcd_move::is_unused_import(&state.store) => Ok(of_file),
+        // A backup of a cluster that has followed etcd has a move, too.
+        Some(_) | None => Err(CommandError::ConditionFailed(format!(
+            "{} exists, but `follow` has not written it. {USE_ANOTHER_FILE}",
+            file.display()
+        ))),
+    }
+}
+
+async fn check_same_etcd(etcd: &ApiCluster, file: &Path, of_file: EtcdMove) -> Result<(), CommandError> {
+    let found = etcd.header().await?.cluster_id;
+    if found == of_file.etcd_cluster_id {
+        return Ok(());
+    }
+    Err(CommandError::ConditionFailed(format!(
+        "{} is of the cluster {:x}, and --etcd-endpoints names the cluster {found:x}. {USE_ANOTHER_FILE}",
+        file.display(),
+        of_file.etcd_cluster_id
+    )))
 }
 
 /// Imports etcd, and waits until Oarlock runs with the result.

@@ -34,6 +34,24 @@ impl ApiCluster {
             result => result,
         }
     }
+
+    /// Lists the leases of Oarlock with their times to live. etcd's API would list its other sessions, too.
+    pub(super) async fn own_leases(&self) -> CallResult<LeaseTimes> {
+        // The native API does not say in etcd's words that a login has expired.
+        self.header().await?;
+        let mut leases = LeaseTimes::new();
+        let mut after = 0;
+        loop {
+            let page =
+                self.call(ListSessionsRequest { after, limit: STEP_RECORDS as u64, options: None }).await?;
+            let of_page = page.sessions.iter().filter(|one| one.is_lease);
+            leases.extend(of_page.map(|one| (SessionId(one.session), one.timeout_ms)));
+            match page.sessions.last() {
+                Some(last) if page.more => after = last.session,
+                Some(_) | None => return Ok(leases),
+            }
+        }
+    }
 }
 
 /// Converts a failure of the watch or the replay, with its remedy.
@@ -125,24 +143,6 @@ impl MovePair {
         }
     }
 
-    /// Lists Oarlock's leases.
-    pub(super) async fn own_leases(&self) -> CallResult<LeaseTimes> {
-        // The native API does not say in etcd's words that a login has expired.
-        self.oarlock.header().await?;
-        let mut leases = LeaseTimes::new();
-        loop {
-            let after = leases.last_key_value().map_or(0, |(last, _)| last.get());
-            let page = self
-                .oarlock
-                .call(ListSessionsRequest { after, limit: STEP_RECORDS as u64, options: None })
-                .await?;
-            leases.extend(page.sessions.iter().map(|one| (SessionId(one.session), one.timeout_ms)));
-            if !page.more {
-                return Ok(leases);
-            }
-        }
-    }
-
     /// Turns Oarlock's leases into etcd's.
     pub(super) async fn replace_leases(&self, own: &LeaseTimes, of_etcd: &LeaseTimes) -> CallResult<()> {
         let ended = own.keys().filter(|id| !of_etcd.contains_key(id)).map(|id| (*id, 0));
@@ -157,7 +157,7 @@ impl MovePair {
     /// Passes on the leases that have begun or ended, which etcd has no events for.
     pub(super) async fn update_leases(&self) -> CallResult<()> {
         // In this order, a lease that only Oarlock has is certain to have ended.
-        let own = self.own_leases().await?;
+        let own = self.oarlock.own_leases().await?;
         let mut known = own.clone();
         known.retain(|_, ttl_ms| *ttl_ms != UNLISTED_LEASE_MS);
         self.replace_leases(&own, &self.etcd.leases(&known).await?).await

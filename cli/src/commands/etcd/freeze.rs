@@ -7,15 +7,18 @@
 //! can raise it. So etcd gets a NOSPACE of the same number first.
 
 use super::connection::{ApiCluster, CallResult, ETCD};
+use super::queries::revision_of;
 use crate::args::CommonArgs;
+use crate::commands::way_back::OarlockPosition;
 use crate::error::CommandError;
 use crate::output::{self, say};
 use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
-use oarlock_proto::etcd::etcdserverpb::{AlarmRequest, AlarmType};
+use oarlock_proto::etcd::etcdserverpb::{AlarmRequest, AlarmType, DeleteRangeRequest};
 use oarlock_types::command::Alarm;
 use oarlock_types::{Gate, ReleaseLevel};
 use serde_json::json;
 use std::collections::BTreeSet;
+use tonic::Code;
 
 /// The highest 12 bits in the number of a [`SwitchAlarm`], the next 20 for its cluster, and 16 each for the rest.
 const SWITCH_MARK: u64 = 0x0a7;
@@ -47,11 +50,37 @@ impl ApiCluster {
     }
 
     /// Raises the alarms with this number.
-    pub(super) async fn freeze(&self, number: u64) -> CallResult<()> {
-        if self.name == ETCD {
-            self.set_alarm(number, AlarmType::Nospace, AlarmAction::Activate).await?;
+    pub(super) async fn freeze(&self, number: u64) -> Result<(), CommandError> {
+        if self.name != ETCD {
+            return Ok(self.set_alarm(number, AlarmType::Corrupt, AlarmAction::Activate).await?);
         }
-        self.set_alarm(number, AlarmType::Corrupt, AlarmAction::Activate).await
+        self.set_alarm(number, AlarmType::Nospace, AlarmAction::Activate).await?;
+        self.set_alarm(number, AlarmType::Corrupt, AlarmAction::Activate).await?;
+
+        // If a tool has disarmed only NOSPACE, etcd 3.4 goes on listing CORRUPT, but neither that nor a further one has an
+        // effect. Deleting an empty range shows this, and changes nothing.
+        let nothing = DeleteRangeRequest { key: "-".into(), range_end: "-".into(), prev_kv: false };
+        match self.call(nothing).await {
+            Err(failure) if failure.code == Code::DataLoss => Ok(()),
+            Err(failure) => Err(failure.into()),
+            Ok(_) => Err(CommandError::ConditionFailed(
+                "etcd takes deletions in spite of its alarms, because somebody has disarmed half of an earlier freeze. \
+                 End that freeze with `oarlock etcd cancel` or `oarlock etcd freeze --undo`, and begin again"
+                    .into(),
+            )),
+        }
+    }
+
+    /// Returns the state at which `freeze` holds this cluster of Oarlock. Fails if it takes writes.
+    pub(super) async fn frozen_position(&self) -> Result<OarlockPosition, CommandError> {
+        // In this order, no write can follow the revision.
+        if !self.alarms().await?.contains(&Alarm::FREEZE.node.get()) {
+            return Err(CommandError::ConditionFailed(
+                "Oarlock is not frozen, so it may take further writes".into(),
+            ));
+        }
+        let header = self.header().await?;
+        Ok(OarlockPosition { cluster_id: header.cluster_id, revision: revision_of(header.revision).get() })
     }
 
     /// Disarms the alarms with this number. CORRUPT goes first, so that it is never listed without its effect.

@@ -1,15 +1,16 @@
-//! Finds out when the members of etcd have stopped.
+//! Finds the members of etcd, and finds out when they, or those of Oarlock, have stopped.
 //!
 //! A frozen etcd still renews leases. If it did so while Oarlock lets them expire, a lock would have two holders. Silence
 //! proves nothing, so a member counts as stopped only when its address refuses or drops connections.
 
 use super::connection::ApiCluster;
 use super::watch::ApiWatch;
+use crate::args::CommonArgs;
 use crate::error::CommandError;
 use futures::future::join_all;
 use oarlock_proto::etcd::etcdserverpb::{Member, MemberListRequest, StatusRequest};
 use std::io::ErrorKind;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
@@ -20,6 +21,9 @@ const PROBE_EVERY: Duration = Duration::from_millis(20);
 const SIGNAL_TIME: Duration = Duration::from_secs(1);
 /// Time after which a member that still runs is named.
 const REMINDER_AFTER: Duration = Duration::from_secs(3);
+const SURVEY_EVERY: Duration = Duration::from_millis(100);
+const FIND_OR_REMOVE: &str =
+    "Add addresses that work to --etcd-endpoints, or remove dead members with `etcdctl member remove`";
 
 /// The answer of an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,11 +81,26 @@ pub(super) struct RunningEtcd {
     members: Vec<RunningMember>,
 }
 
-/// Finds an address of each voter that runs.
-///
-/// # Errors
-/// It would be impossible to tell when some voter has stopped.
-pub(super) async fn find_running(etcd: &ApiCluster, cluster_id: u64) -> Result<RunningEtcd, CommandError> {
+/// The voters of etcd, by their answers.
+pub(super) struct VoterSurvey {
+    /// The name of each voter that answers, with a connection to it alone.
+    pub(super) answering: Vec<(String, ApiCluster)>,
+    missing: Vec<Member>,
+    /// All addresses of the missing voters refuse connections.
+    are_missing_down: bool,
+}
+
+impl VoterSurvey {
+    /// Lists the voters that do not answer, with their addresses; `None` if all answer.
+    pub(super) fn describe_missing(&self) -> Option<String> {
+        let names =
+            self.missing.iter().map(|voter| format!("{} ({})", voter.name, voter.client_ur_ls.join(",")));
+        (!self.missing.is_empty()).then(|| Vec::from_iter(names).join(", "))
+    }
+}
+
+/// Asks the addresses that the voters advertise, and those that the operator has named.
+pub(super) async fn survey(etcd: &ApiCluster, cluster_id: u64) -> Result<VoterSurvey, CommandError> {
     let mut voters = etcd.call(MemberListRequest { linearizable: true }).await?.members;
     voters.retain(|member| !member.is_learner);
     let mut urls: Vec<&String> = Vec::new();
@@ -92,32 +111,76 @@ pub(super) async fn find_running(etcd: &ApiCluster, cluster_id: u64) -> Result<R
     }
     let states = join_all(urls.iter().map(async |url| (*url, probe(etcd, cluster_id, url).await))).await;
 
-    let mut running = Vec::new();
+    let mut answering = Vec::new();
     let mut missing = Vec::new();
     for voter in &voters {
         match states.iter().find(|(_, state)| *state == AddressState::Member(voter.id)) {
-            Some(&(url, _)) => {
-                let stream = ApiWatch::idle(&etcd.at(std::slice::from_ref(url))?).await?;
-                running.push(RunningMember { name: voter.name.clone(), url: url.clone(), stream });
-            }
-            None => missing.push(voter),
+            Some(&(url, _)) => answering.push((voter.name.clone(), etcd.at(std::slice::from_ref(url))?)),
+            None => missing.push(voter.clone()),
         }
     }
 
-    // etcd works, so a majority that seems to be down is behind a firewall, or advertises wrong addresses.
     let is_down =
-        |voter: &&Member| voter.client_ur_ls.iter().all(|url| states.contains(&(url, AddressState::Vacant)));
-    if missing.len() < running.len() && missing.iter().all(is_down) {
-        return Ok(RunningEtcd { etcd: etcd.clone(), cluster_id, members: running });
+        |voter: &Member| voter.client_ur_ls.iter().all(|url| states.contains(&(url, AddressState::Vacant)));
+    let are_missing_down = missing.iter().all(is_down);
+    Ok(VoterSurvey { answering, missing, are_missing_down })
+}
+
+/// Waits until all voters of a starting etcd answer, and returns their names and connections.
+pub(super) async fn all_voters(etcd: &ApiCluster) -> Result<Vec<(String, ApiCluster)>, CommandError> {
+    let cluster_id = etcd.header().await?.cluster_id;
+    let began = Instant::now();
+    loop {
+        let voters = survey(etcd, cluster_id).await?;
+        let Some(missing) = voters.describe_missing() else { return Ok(voters.answering) };
+        if began.elapsed() >= etcd.timeout {
+            return Err(CommandError::ConditionFailed(format!(
+                "these members of etcd do not answer: {missing}. {FIND_OR_REMOVE}"
+            )));
+        }
+        sleep(SURVEY_EVERY).await;
     }
-    let names = Vec::from_iter(
-        missing.iter().map(|voter| format!("{} ({})", voter.name, voter.client_ur_ls.join(","))),
-    );
-    Err(CommandError::ConditionFailed(format!(
-        "these members of etcd do not answer, so the switch could not see them stop: {}. Add addresses that work to \
-         --etcd-endpoints, or remove dead members with `etcdctl member remove`",
-        names.join(", ")
-    )))
+}
+
+/// Finds an address of each voter that runs.
+///
+/// # Errors
+/// It would be impossible to tell when some voter has stopped.
+pub(super) async fn find_running(etcd: &ApiCluster, cluster_id: u64) -> Result<RunningEtcd, CommandError> {
+    let voters = survey(etcd, cluster_id).await?;
+    // etcd works, so a majority that seems to be down is behind a firewall, or advertises wrong addresses.
+    if let Some(missing) = voters.describe_missing()
+        && (voters.missing.len() >= voters.answering.len() || !voters.are_missing_down)
+    {
+        return Err(CommandError::ConditionFailed(format!(
+            "these members of etcd do not answer, so the switch could not see them stop: {missing}. {FIND_OR_REMOVE}"
+        )));
+    }
+
+    let mut members = Vec::new();
+    for (name, member) in voters.answering {
+        let stream = ApiWatch::idle(&member).await?;
+        members.push(RunningMember { name, url: member.urls[0].clone(), stream });
+    }
+    Ok(RunningEtcd { etcd: etcd.clone(), cluster_id, members })
+}
+
+/// Fails if a member of Oarlock answers. Its successor may have taken over the addresses in `reused`.
+pub(in crate::commands) async fn check_oarlock_stopped(
+    common: &CommonArgs,
+    reused: &[String],
+) -> Result<(), CommandError> {
+    let oarlock = ApiCluster::oarlock(common)?;
+    let urls = Vec::from_iter(oarlock.urls.iter().filter(|url| !reused.contains(url)));
+    // Any answer counts, so the id of the cluster does not matter. A silent member was frozen when it was last seen.
+    let states = join_all(urls.iter().map(|url| probe(&oarlock, 0, url))).await;
+    match states.iter().position(|state| !matches!(state, AddressState::Vacant | AddressState::Silent)) {
+        Some(at) => Err(CommandError::ConditionFailed(format!(
+            "Oarlock still runs at {}, and may have writes that the export lacks",
+            urls[at]
+        ))),
+        None => Ok(()),
+    }
 }
 
 impl RunningEtcd {

@@ -6,7 +6,7 @@
 //! | `connection`, `queries`, `watch` | speak etcd's API, with etcd and with Oarlock |
 //! | `verify` | compare |
 //! | `follower`, `spool`, `follow` | keep Oarlock up to date with a running etcd |
-//! | `freeze`, `members`, `switch`, `advice` | hand over |
+//! | `freeze`, `members`, `switch`, `scripts`, `advice` | hand over |
 
 #![allow(clippy::result_large_err, reason = "tonic returns `Status`, which is large, by value")]
 
@@ -19,6 +19,7 @@ mod freeze;
 mod import;
 mod members;
 mod queries;
+mod scripts;
 mod spool;
 mod summary;
 mod switch;
@@ -29,13 +30,17 @@ mod written_keys;
 
 use crate::args::{CommonArgs, EtcdVerb};
 use crate::commands::snapshot::progress_bar;
+use crate::commands::way_back::OarlockPosition;
 use crate::error::{CommandError, ExitResult};
 use connection::ApiCluster;
 use oarlock_etcd_files::{EtcdDatabase, EtcdFileError, EtcdRow, OpenEvent, RowChange};
 use oarlock_types::etcd_move::EtcdChange;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use verify::VerifiedSource;
+use verify::{ComparedHistory, VerifiedSource};
+
+pub(super) use advice::with_advice;
+pub(super) use members::check_oarlock_stopped;
 
 /// Runs a verb.
 pub async fn run(common: &CommonArgs, verb: EtcdVerb) -> ExitResult {
@@ -44,19 +49,37 @@ pub async fn run(common: &CommonArgs, verb: EtcdVerb) -> ExitResult {
         EtcdVerb::Export { snapshot, to, drop_unsupported } => {
             export::run(common, &snapshot, &to, drop_unsupported)?
         }
-        EtcdVerb::Verify { sources, etcd, skip_history } => {
+        EtcdVerb::Verify { sources, etcd, way_back: true, .. } => {
+            let etcd = etcd.etcd_endpoints.is_some().then(|| ApiCluster::etcd(common, &etcd)).transpose()?;
+            Box::pin(verify::export::run(common, open(&sources, &std::env::temp_dir()), etcd)).await?;
+        }
+        EtcdVerb::Verify { sources, etcd, skip_history, whole_history, way_back: false } => {
             let source = if sources.is_empty() {
                 VerifiedSource::Server(Box::new(ApiCluster::etcd(common, &etcd)?))
-            } else {
+            } else if etcd.etcd_endpoints.is_none() {
                 VerifiedSource::File(Box::new(open(&sources, &std::env::temp_dir())?))
+            } else {
+                return Err(CommandError::Usage("name either etcd's files or --etcd-endpoints".into()));
             };
-            Box::pin(verify::run(common, &source, skip_history)).await?;
+            let history = if skip_history {
+                ComparedHistory::Nothing
+            } else if whole_history || !sources.is_empty() {
+                ComparedHistory::Whole
+            } else {
+                ComparedHistory::Recent
+            };
+            Box::pin(verify::run(common, &source, history)).await?;
         }
-        EtcdVerb::Follow { etcd, to } => {
+        EtcdVerb::Follow { etcd, to, wait_for_file: true } => {
+            follow::wait_for_file(&ApiCluster::etcd(common, &etcd)?, &to).await?
+        }
+        EtcdVerb::Follow { etcd, to, wait_for_file: false } => {
             Box::pin(follow::run(common, ApiCluster::etcd(common, &etcd)?, &to)).await?
         }
         EtcdVerb::Switch(args) => Box::pin(switch::run(common, &args)).await?,
-        EtcdVerb::Cancel { etcd } => switch::cancel(common, ApiCluster::etcd(common, &etcd)?).await?,
+        EtcdVerb::Cancel { etcd, route } => {
+            switch::cancel(common, ApiCluster::etcd(common, &etcd)?, route.as_deref()).await?
+        }
         EtcdVerb::Freeze { oarlock: true, undo, .. } => freeze_oarlock(common, undo).await?,
         EtcdVerb::Freeze { etcd, oarlock: false, undo } => {
             let cluster = ApiCluster::etcd(common, &etcd)?;
@@ -70,6 +93,11 @@ pub async fn run(common: &CommonArgs, verb: EtcdVerb) -> ExitResult {
 pub(super) async fn freeze_oarlock(common: &CommonArgs, undo: bool) -> Result<(), CommandError> {
     let cluster = freeze::own_cluster(common).await?;
     if undo { freeze::undo(common, &cluster).await } else { freeze::run(common, &cluster).await }
+}
+
+/// Returns the state at which the cluster of Oarlock is frozen. Fails if it takes writes.
+pub(super) async fn frozen_position(common: &CommonArgs) -> Result<OarlockPosition, CommandError> {
+    freeze::own_cluster(common).await?.frozen_position().await
 }
 
 /// Opens and checks etcd's files, and shows the progress.

@@ -1,4 +1,4 @@
-//! Questions that etcd's API answers, in etcd 3.4 to 3.6 and in Oarlock.
+//! Questions that etcd's API answers, in etcd 3.4 to 3.7 and in Oarlock.
 
 use super::connection::{ApiCluster, CallResult};
 use super::import::lease_of_etcd;

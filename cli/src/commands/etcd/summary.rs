@@ -23,6 +23,8 @@ const LISTED_MAX: usize = 1_000;
 const LIGHT_LEASE_BYTES: usize = 16 << 20;
 /// Time to live from which its renewal by the move is worth a word, in seconds.
 const LONG_LEASE_SECONDS: i64 = 600;
+/// The roles that `roles.sh` of `oarlock plan` adds.
+const PLANNED_ROLES: [&str; 4] = ["application", "agent", "on-call", "member"];
 
 /// Facts about etcd's data.
 #[derive(Default)]
@@ -118,6 +120,11 @@ impl EtcdSummary {
         for role in role_names().filter(|role| Duty::of_role(role).is_some()) {
             self.differences.push(format!(
                 "etcd's role {role} hides the built-in role of that name, until you remove it"
+            ));
+        }
+        for role in role_names().filter(|role| PLANNED_ROLES.contains(&role.as_str())) {
+            self.differences.push(format!(
+                "etcd's role {role} has the name of a role in the plan's roles.sh, which stops instead of widening it"
             ));
         }
         if !contents.auth_enabled {

@@ -3,16 +3,18 @@
 //! | after this step | takes writes | going back needs |
 //! | --- | --- | --- |
 //! | checks, and catching up | etcd | nothing |
+//! | holding the clients at the balancer | etcd, from other clients | routing them to etcd |
 //! | freezing etcd | neither | disarming this run's alarm |
 //! | sealing Oarlock; stopping etcd | neither | Oarlock's word that this attempt never opens; then disarming |
 //! | opening Oarlock | Oarlock | an export |
 
-use super::advice::{command, ways_on, with_advice};
+use super::advice::{command, same_switch, ways_on, with_advice};
 use super::connection::{ApiCallError, ApiCluster};
 use super::follower::{BEGIN_AGAIN, MovePair, check_users, replay_error};
 use super::freeze::{self, SwitchAlarm};
 use super::members::{self, AddressState, RunningEtcd};
 use super::queries::{LeaseTimes, revision_of};
+use super::scripts::{ClientRoute, route_clients, run_in_shell};
 use super::verify;
 use super::watch::ChangeFeed;
 use crate::args::{CommonArgs, EtcdSwitchArgs};
@@ -21,12 +23,12 @@ use crate::output::{self, say};
 use crate::stop::StopSignal;
 use futures::future::join_all;
 use oarlock_proto::etcd::etcdserverpb::AlarmRequest;
-use oarlock_proto::unstable::migration::ProgressResponse;
 use oarlock_proto::unstable::migration::progress_response::Phase;
+use oarlock_proto::unstable::migration::{ProgressRequest, ProgressResponse};
 use oarlock_state::etcd_move::leases_checksum;
 use oarlock_types::Revision;
 use oarlock_types::command::Alarm;
-use oarlock_types::etcd_move::EtcdMoveOp;
+use oarlock_types::etcd_move::{EtcdChange, EtcdMoveOp};
 use serde_json::json;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
@@ -37,36 +39,86 @@ const CLOSE_ENOUGH: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Number of tries to make the leases equal. A running `follow` may pass on an older list in between.
 const SEAL_TRIES: usize = 5;
+/// Time for which the clients wait until every member of Oarlock has learned of the opening.
+const SPREAD_TIME: Duration = Duration::from_millis(500);
+
+/// An attempt whose etcd has stopped.
+struct SealedAttempt {
+    attempt: u64,
+    /// Start of the pause in writes, if this run has begun it.
+    paused: Option<Instant>,
+}
 
 /// Lets Oarlock take etcd's place.
 pub(super) async fn run(common: &CommonArgs, args: &EtcdSwitchArgs) -> Result<(), CommandError> {
     let pair =
         MovePair { etcd: ApiCluster::etcd(common, &args.etcd)?, oarlock: ApiCluster::oarlock(common)? };
-    let progress = progress_of_move(&pair).await?;
+    let progress = progress_of_move(&pair).await.map_err(|error| advise_repeating(error, args))?;
+    let mut paused = None;
     if progress.phase() == Phase::Opened {
         pair.check_still_replaces().await?;
     } else {
-        let attempt = if args.etcd_is_stopped {
+        let sealed = if args.etcd_is_stopped {
             check_stopped(&pair, &progress).await?;
-            progress.attempt
+            SealedAttempt { attempt: progress.attempt, paused: None }
         } else {
             stop_etcd(&pair, progress, args).await?
         };
+        paused = sealed.paused;
         eprintln!("opening Oarlock");
-        let opened = pair.step(&EtcdMoveOp::Open { attempt }).await;
+        let opened = pair.step(&EtcdMoveOp::Open { attempt: sealed.attempt }).await;
         opened.map_err(|failure| with_advice(failure.into(), &ways_on(args)))?;
     }
 
-    if common.is_json() {
-        output::print_json(&json!({ "opened": true }));
-    } else {
-        say!("Oarlock is open. Send the clients there, and never start this etcd again");
+    if let Some(route) = &args.route {
+        wait_until_open_everywhere(&pair.oarlock).await;
+        let routed = route_clients(Some(route), ClientRoute::Oarlock).await;
+        routed.map_err(|error| with_advice(error, "Oarlock is open, so run that command again"))?;
     }
+    print_opened(common, args, paused.map(|began| began.elapsed()));
     Ok(())
 }
 
+/// Makes a linearizable read at each member, because one that has not applied the opening would refuse clients.
+async fn wait_until_open_everywhere(oarlock: &ApiCluster) {
+    let members = Vec::from_iter(oarlock.urls.chunks(1).filter_map(|url| oarlock.at(url).ok()));
+    // A member that is down or slow must not hold up the clients.
+    let _ = timeout(SPREAD_TIME, join_all(members.iter().map(|one| one.call_once(ProgressRequest {})))).await;
+}
+
+fn print_opened(common: &CommonArgs, args: &EtcdSwitchArgs, pause: Option<Duration>) {
+    if common.is_json() {
+        let paused_ms = pause.map(|pause| pause.as_millis() as u64);
+        return output::print_json(&json!({ "opened": true, "paused_ms": paused_ms }));
+    }
+
+    if let Some(pause) = pause {
+        eprintln!("writes have paused for {:.1} s", pause.as_secs_f64());
+    }
+    if args.route.is_some() {
+        say!("Oarlock is open, and has the clients. Never start this etcd again");
+    } else {
+        say!("Oarlock is open. Send the clients there, and never start this etcd again");
+    }
+}
+
+/// Adds the command that goes on to a failure of a connection or a member. Other errors name their own remedy.
+fn advise_repeating(error: CommandError, args: &EtcdSwitchArgs) -> CommandError {
+    match error {
+        CommandError::Local(_) => with_advice(
+            error,
+            &format!("This run has not changed etcd. When the cause is gone, run: {}", same_switch(args)),
+        ),
+        other => other,
+    }
+}
+
 /// Lets etcd take writes again, unless Oarlock has opened.
-pub(super) async fn cancel(common: &CommonArgs, etcd: ApiCluster) -> Result<(), CommandError> {
+pub(super) async fn cancel(
+    common: &CommonArgs,
+    etcd: ApiCluster,
+    route: Option<&str>,
+) -> Result<(), CommandError> {
     let pair = MovePair { etcd, oarlock: ApiCluster::oarlock(common)? };
     let unknown = "Only the cluster that follows etcd knows whether it has opened. If it is lost, and has never served a \
                    client, stop its members for good, and run `etcdctl alarm disarm`";
@@ -82,6 +134,7 @@ pub(super) async fn cancel(common: &CommonArgs, etcd: ApiCluster) -> Result<(), 
         .await
         .map_err(|error| with_advice(error, "Going back needs the old etcd running"))?;
     end_attempt(&pair).await?;
+    route_clients(route, ClientRoute::Etcd).await?;
     freeze::report_thawed(common, &pair.etcd).await
 }
 
@@ -132,28 +185,39 @@ async fn check_stopped(pair: &MovePair, progress: &ProgressResponse) -> Result<(
     }
 }
 
-/// Freezes etcd, seals Oarlock, and waits until etcd has stopped. Returns the attempt of the seal.
+/// Freezes etcd, seals Oarlock, and waits until etcd has stopped.
 async fn stop_etcd(
     pair: &MovePair,
     progress: ProgressResponse,
     args: &EtcdSwitchArgs,
-) -> Result<u64, CommandError> {
+) -> Result<SealedAttempt, CommandError> {
     let applied = Revision(progress.revision);
     let feed = ChangeFeed::after(&pair.etcd, applied);
-    let mut run = SwitchRun { pair, args, progress, feed, applied, has_sent_seal: false };
+    let mut run = SwitchRun {
+        pair,
+        args,
+        progress,
+        feed,
+        applied,
+        leases: LeaseTimes::new(),
+        own_leases: LeaseTimes::new(),
+        has_sent_seal: false,
+    };
     let (alarm, members) = match run.prepare().await {
         Ok(prepared) => prepared,
         Err(error) => return Err(run.mention_earlier_run(error).await),
     };
 
-    // The advice comes first, for a run that is killed. No interrupt abandons the call, or its alarm could come late.
+    // The advice comes first, for a run that is killed. No interrupt abandons the route or the alarm, which could then come late.
     let stop = StopSignal::listen()?;
     eprintln!("freezing etcd. If this is interrupted:\n{}", ways_on(args));
-    let sealed = match pair.etcd.freeze(alarm.0).await {
-        Ok(()) => stop.run_unless_stopped("taking etcd's last changes", run.seal()).await,
-        Err(failure) => Err(failure.into()),
+    let paused = Some(Instant::now());
+    let sealing = async {
+        route_clients(args.route.as_deref(), ClientRoute::Neither).await?;
+        pair.etcd.freeze(alarm.0).await?;
+        stop.run_unless_stopped("taking etcd's last changes", run.seal()).await
     };
-    if let Err(error) = sealed {
+    if let Err(error) = sealing.await {
         return Err(run.go_back(alarm, error).await);
     }
 
@@ -175,7 +239,7 @@ async fn stop_etcd(
         }
     };
     match stopped {
-        Ok(()) => Ok(run.progress.attempt),
+        Ok(()) => Ok(SealedAttempt { attempt: run.progress.attempt, paused }),
         Err(error) => Err(run.go_back(alarm, error).await),
     }
 }
@@ -183,10 +247,7 @@ async fn stop_etcd(
 /// Runs the operator's command. Fails only if that has failed, and has stopped no member.
 async fn run_stop_command(command: &str, members: &RunningEtcd) -> Result<(), CommandError> {
     eprintln!("stopping etcd");
-    let mut shell = tokio::process::Command::new("sh");
-    shell.args(["-c", command]).stdout(std::io::stderr()).kill_on_drop(true);
-    let status =
-        shell.status().await.map_err(|error| CommandError::Local(format!("cannot run sh: {error}")))?;
+    let status = run_in_shell(command).await?;
     if status.success() {
         return Ok(());
     }
@@ -208,6 +269,11 @@ struct SwitchRun<'a> {
     feed: ChangeFeed,
     /// A revision that Oarlock has reached.
     applied: Revision,
+    /// Times to live that this run has read from etcd, without the leases that a later put names. A client may have granted
+    /// those anew, with the same id and another time.
+    leases: LeaseTimes,
+    /// Oarlock's leases, as this run has last set them.
+    own_leases: LeaseTimes,
     /// Oarlock may rely on this run's alarm.
     has_sent_seal: bool,
 }
@@ -244,10 +310,25 @@ impl SwitchRun<'_> {
             self.check_keys().await?;
         }
 
-        self.pair.update_leases().await?;
+        // The first round asks for every lease, which may take long. The second one leaves little for the freeze.
+        eprintln!("reading etcd's leases");
+        self.copy_leases().await?;
+        self.catch_up().await?;
+        self.copy_leases().await?;
+
         let members = members::find_running(etcd, self.progress.etcd_cluster_id).await?;
         while self.catch_up().await? > CLOSE_ENOUGH {}
         Ok((SwitchAlarm::draw(cluster_id, self.progress.attempt), members))
+    }
+
+    /// Reads the times to live that are not known yet, and passes them on.
+    async fn copy_leases(&mut self) -> Result<(), CommandError> {
+        self.leases = self.pair.etcd.leases(&self.leases).await?;
+        self.leases.retain(|_, ttl_ms| *ttl_ms > 0);
+        // Oarlock's list is the later one. If this removes a lease that `follow` has just added, the seal restores it.
+        self.pair.replace_leases(&self.pair.oarlock.own_leases().await?, &self.leases).await?;
+        self.own_leases = self.leases.clone();
+        Ok(())
     }
 
     /// Replays all writes that etcd has acknowledged so far. Returns the time that it took.
@@ -263,9 +344,15 @@ impl SwitchRun<'_> {
         let began = Instant::now();
         let time_limit = self.pair.etcd.timeout;
         let mut advanced = began;
-        while self.applied < target {
+        // A running `follow` may have passed the changes on already, but this run must see which leases they name.
+        while self.feed.last() < target {
             match timeout(time_limit, self.feed.next()).await {
                 Ok(Ok(changes)) => {
+                    for change in &changes {
+                        if let EtcdChange::Put(record) = change {
+                            self.leases.remove(&record.owner);
+                        }
+                    }
                     self.pair.replay(&changes, &mut self.applied).await.map_err(replay_error)?;
                     advanced = Instant::now();
                 }
@@ -280,16 +367,21 @@ impl SwitchRun<'_> {
         Ok(began.elapsed())
     }
 
-    /// Continues from Oarlock's present revision. A running `follow` may still have changes that etcd has compacted.
+    /// Continues after a failure of the feed. A running `follow` may still have changes that etcd has compacted.
     async fn resume_feed(&mut self, failure: ApiCallError, has_time: bool) -> Result<(), CommandError> {
         sleep(LOOK_EVERY).await;
         let own = self.pair.oarlock.revision().await?;
         let may_pass = failure.is_passing() || failure.is_compacted();
-        if own == self.applied && !(may_pass && has_time) {
+        if own == self.feed.last() && !(may_pass && has_time) {
             return Err(replay_error(failure));
         }
+
         self.applied = own;
-        self.feed = ChangeFeed::after(&self.pair.etcd, own);
+        // After a passing failure, the feed resumes by itself, without a gap.
+        if !(failure.is_passing() && has_time) {
+            self.leases.clear();
+            self.feed = ChangeFeed::after(&self.pair.etcd, own);
+        }
         Ok(())
     }
 
@@ -319,19 +411,22 @@ impl SwitchRun<'_> {
             EtcdMoveOp::Seal { attempt: self.progress.attempt, revision: self.applied, leases_checksum };
         let mut tries = 0;
         loop {
-            self.pair.replace_leases(&self.pair.own_leases().await?, &leases).await?;
+            self.pair.replace_leases(&self.own_leases, &leases).await?;
             self.has_sent_seal = true;
             tries += 1;
             match self.pair.step(&seal).await {
-                Err(failure) if failure.code == Code::FailedPrecondition && tries < SEAL_TRIES => {}
+                Err(failure) if failure.code == Code::FailedPrecondition && tries < SEAL_TRIES => {
+                    // Clients are waiting, so Oarlock's leases are listed only if `follow` has changed them.
+                    self.own_leases = self.pair.oarlock.own_leases().await?;
+                }
                 result => return Ok(result.map(drop)?),
             }
         }
     }
 
-    /// Reads every time to live anew, because a client may have used the id of a lease again.
+    /// Lists the leases of the frozen etcd, and asks only for the times to live that are not known.
     async fn frozen_leases(&self) -> Result<LeaseTimes, CommandError> {
-        let mut known = LeaseTimes::new();
+        let mut known = self.leases.clone();
         for _ in 0..SEAL_TRIES {
             known = self.pair.etcd.leases(&known).await?;
             // No lease ends any more. The leader, which tells the times, may not have applied the last grant yet.
@@ -383,7 +478,7 @@ impl SwitchRun<'_> {
                     &format!("etcd is still frozen. To go back, first run: {}", command(self.args, "cancel")),
                 )
             }
-            Ok(_) | Err(_) => error,
+            Ok(_) | Err(_) => advise_repeating(error, self.args),
         }
     }
 
@@ -397,7 +492,13 @@ impl SwitchRun<'_> {
             etcd.thaw(alarm.0).await.map_err(CommandError::from)
         };
         if disarmed.is_ok() && etcd.alarms().await.is_ok_and(|alarms| alarms.is_empty()) {
-            return with_advice(error, "The switch is cancelled, and etcd takes writes again");
+            let cancelled = with_advice(error, "The switch is cancelled, and etcd takes writes again");
+            return match route_clients(self.args.route.as_deref(), ClientRoute::Etcd).await {
+                Ok(()) => cancelled,
+                Err(failure) => {
+                    with_advice(cancelled, &format!("Send the clients there yourself: {failure}"))
+                }
+            };
         }
         with_advice(error, &format!("etcd may still be frozen.\n{}", ways_on(self.args)))
     }

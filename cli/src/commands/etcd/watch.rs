@@ -16,10 +16,21 @@ use oarlock_types::command::KeyValue;
 use oarlock_types::etcd_move::EtcdChange;
 use oarlock_types::{Revision, SessionId};
 use prost::Message;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
 use tonic::{Status, Streaming};
 
 /// Bytes of keys and values from which the feed joins no further responses.
 const JOINED_BYTES: usize = 1 << 20;
+/// Number of revisions that etcd sends to a watch that is behind. For each such batch it reads all later revisions, too,
+/// and blocks writes meanwhile.
+pub(super) const BATCH_REVISIONS: u64 = 1_000;
+/// Lag from which the feed takes single batches, with pauses between them.
+const FAR_BEHIND_REVISIONS: u64 = 5 * BATCH_REVISIONS;
+/// Time for which etcd may let a new watch wait, before it reads its batch.
+const BATCH_DELAY: Duration = Duration::from_millis(100);
+/// The pause after a batch is this many times as long as etcd has read for it.
+const BATCH_PAUSE_FACTOR: u32 = 3;
 
 /// A message of a watch.
 pub(super) enum WatchNews {
@@ -144,20 +155,49 @@ pub(super) struct ChangeFeed {
     /// Revision of the last change that was returned.
     last: Revision,
     watch: Option<ApiWatch>,
+    /// Set while the watch is far behind.
+    batch: Option<SingleBatch>,
+    /// Earliest time for the next watch.
+    paused_until: Instant,
+}
+
+/// The one batch that a watch far behind may deliver.
+struct SingleBatch {
+    last: Revision,
+    asked: Instant,
+    /// Time until the first changes arrived.
+    waited: Option<Duration>,
 }
 
 impl ChangeFeed {
     pub(super) fn after(cluster: &ApiCluster, last: Revision) -> Self {
-        Self { cluster: cluster.clone(), last, watch: None }
+        Self { cluster: cluster.clone(), last, watch: None, batch: None, paused_until: Instant::now() }
+    }
+
+    /// Returns the revision of the last change that was read.
+    pub(super) fn last(&self) -> Revision {
+        self.last
+    }
+
+    async fn open_watch(&mut self) -> CallResult<ApiWatch> {
+        sleep_until(self.paused_until).await;
+        let lag = self.cluster.revision().await?.get().saturating_sub(self.last.get());
+        self.batch = (lag > FAR_BEHIND_REVISIONS).then(|| SingleBatch {
+            last: Revision(self.last.get() + BATCH_REVISIONS - 1),
+            asked: Instant::now(),
+            waited: None,
+        });
+
+        // etcd may drop the deletions of its compacted revision without an error. So the watch begins at a revision that
+        // is not needed any more.
+        ApiWatch::of_all_keys(&self.cluster, self.last, false).await
     }
 
     /// Waits for changes, and returns them with those that have arrived meanwhile.
     pub(super) async fn next(&mut self) -> CallResult<Vec<EtcdChange>> {
-        // etcd may drop the deletions of its compacted revision without an error. So the watch begins at a revision that
-        // is not needed any more.
         let mut watch = match self.watch.take() {
             Some(watch) => watch,
-            None => ApiWatch::of_all_keys(&self.cluster, self.last, false).await?,
+            None => self.open_watch().await?,
         };
 
         let mut changes = Vec::new();
@@ -176,6 +216,16 @@ impl ChangeFeed {
         }
 
         self.last = changes.last().map_or(self.last, EtcdChange::revision);
+
+        if let Some(batch) = &mut self.batch {
+            let waited = *batch.waited.get_or_insert(batch.asked.elapsed());
+            if self.last >= batch.last {
+                // Dropping the watch ends etcd's reads. Callers take a silence of the whole timeout for a failure.
+                let pause = waited.saturating_sub(BATCH_DELAY) * BATCH_PAUSE_FACTOR;
+                self.paused_until = Instant::now() + pause.min(self.cluster.timeout / 2);
+                return Ok(changes);
+            }
+        }
         self.watch = Some(watch);
         Ok(changes)
     }

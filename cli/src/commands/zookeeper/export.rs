@@ -1,10 +1,10 @@
 //! zookeeper export: converts a snapshot of Oarlock into a `dataDir` of ZooKeeper.
 
-use super::BUILT_IN;
+use super::{BUILT_IN, handover};
 use crate::args::CommonArgs;
 use crate::commands::scratch_state::{ScratchResult, ScratchState};
 use crate::commands::snapshot::{UnfinishedSnapshot, directory};
-use crate::commands::way_back::{check_dropped, describe_counts, warn_unless_frozen};
+use crate::commands::way_back::{OarlockPosition, check_dropped, describe_counts, warn_unless_frozen};
 use crate::error::CommandError;
 use crate::output::{self, escaped_line, say};
 use crate::stop::StopSignal;
@@ -58,6 +58,11 @@ pub(super) fn run(
     fs::create_dir_all(&folder)
         .and_then(|()| [to, scratch].iter().try_for_each(|parent| File::open(parent)?.sync_all()))
         .map_err(|error| CommandError::local("create", &folder, error))?;
+    // In this order, an origin that is left from an earlier export never describes this one.
+    handover::write_origin(
+        to,
+        OarlockPosition { cluster_id: machine.cluster_id(), revision: machine.revision().get() },
+    )?;
     unfinished.finish(&file)?;
 
     let needs = tree.needs();

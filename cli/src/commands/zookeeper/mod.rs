@@ -2,6 +2,7 @@
 
 mod connection;
 mod export;
+mod handover;
 mod import;
 mod quotas;
 mod settings;
@@ -9,6 +10,7 @@ mod summary;
 mod verify;
 
 use crate::args::{CommonArgs, ZooKeeperFilesArgs, ZooKeeperVerb};
+use crate::commands::etcd::{check_oarlock_stopped, with_advice};
 use crate::error::{CommandError, ExitResult};
 use bytes::Bytes;
 use connection::ZnodeServer;
@@ -19,16 +21,54 @@ use std::process::ExitCode;
 
 /// ZooKeeper's own subtree. Only two of its ACLs are moved, because its `config` names the old servers.
 const BUILT_IN: &[u8] = b"/zookeeper";
+const IMPORT_AGAIN: &str = "Send no clients to Oarlock yet. If this is the move, stop all ZooKeeper servers, and copy their \
+    files again. Then repeat `oarlock zookeeper import` with a new file, and restore that into new data directories";
+const EXPORT_AGAIN: &str = "Do not stop Oarlock, and send no clients to ZooKeeper. To go on, delete the export, and begin \
+    again with `oarlock zookeeper freeze`. To stay with Oarlock, add --undo";
+const COPY_AGAIN: &str = "Send no clients to ZooKeeper yet. Start all its servers with only the export's version-2, and run \
+    `oarlock zookeeper verify` again";
 
 /// Runs a verb.
 pub async fn run(common: &CommonArgs, verb: ZooKeeperVerb) -> ExitResult {
     match verb {
         ZooKeeperVerb::Import { files, to, settings } => import::run(common, &files, &to, &settings)?,
-        ZooKeeperVerb::Verify { files, server, secure, super_password_file, super_user } => {
+        ZooKeeperVerb::Verify { files, server, way_back: true, .. } if server.is_empty() => {
+            let [export] = &files.directories[..] else {
+                return Err(CommandError::Usage("--way-back takes one directory, that of the export".into()));
+            };
+            let checked = handover::check_export_is_final(common, export).await;
+            checked.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
+        }
+        ZooKeeperVerb::Verify {
+            files,
+            server,
+            stopped,
+            way_back,
+            secure,
+            super_password_file,
+            super_user,
+        } => {
             let login = super_password_file.map(|file| verify::read_login(&super_user, &file)).transpose()?;
             let tls = if secure { Some(common.tls.tls()?.unwrap_or_default()) } else { None };
-            let server = ZnodeServer { address: server, tls, login, timeout: common.timeout };
-            verify::run(common, &files, &server).await?;
+            let servers = Vec::from_iter(server.into_iter().map(|address| ZnodeServer {
+                address,
+                tls: tls.clone(),
+                login: login.clone(),
+                timeout: common.timeout,
+            }));
+
+            if way_back {
+                check_oarlock_stopped(common, &[]).await.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
+                verify::run(common, &files, &servers)
+                    .await
+                    .map_err(|error| with_advice(error, COPY_AGAIN))?;
+            } else if stopped.is_empty() {
+                verify::run(common, &files, &servers).await?;
+            } else {
+                let advise = |error| with_advice(error, IMPORT_AGAIN);
+                handover::check_stopped(common, &stopped).await.map_err(advise)?;
+                verify::run(common, &files, &servers).await.map_err(advise)?;
+            }
         }
         ZooKeeperVerb::Freeze { undo } => super::etcd::freeze_oarlock(common, undo).await?,
         ZooKeeperVerb::Export { snapshot, to, drop_unsupported } => {

@@ -128,6 +128,20 @@ impl ImportSummary {
             translated.table(output.map_or(Path::new(SECRETS_DIRECTORY), |output| &output.directory));
         self.settings_files = output.map(SettingsOutput::paths).unwrap_or_default();
         self.differences.extend(translated.differences);
+        if let Some(rules) = self.settings.get("zookeeper-kerberos-rules").and_then(toml::Value::as_str)
+            && let Err(reason) = oarlock_zookeeper::check_name_rules(rules)
+        {
+            let effect = format!(
+                "a member does not start with these rules; rewrite zookeeper-kerberos-rules: {reason}"
+            );
+            let subject = "security.auth_to_local";
+            self.differences.push(BehaviorDifference::new(
+                DifferenceKind::Clients,
+                subject,
+                "Kerberos",
+                &effect,
+            ));
+        }
         self.differences.sort_by(|one, other| (one.kind, &one.effect).cmp(&(other.kind, &other.effect)));
         self
     }

@@ -36,19 +36,30 @@ pub(super) fn read_login(user: &str, file: &Path) -> Result<String, CommandError
     Ok(format!("{user}:{}", text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])))
 }
 
-/// Compares the files with the server, and prints the differences.
+/// Compares the files with each server, and prints the differences of the first that has any.
 pub(super) async fn run(
     common: &CommonArgs,
     files: &ZooKeeperFilesArgs,
+    servers: &[ZnodeServer],
+) -> Result<(), CommandError> {
+    // The files come first, because an idle session would expire while they are read.
+    let ensemble = load(files)?;
+    for server in servers {
+        compare_server(common, &ensemble, server).await?;
+    }
+    Ok(())
+}
+
+async fn compare_server(
+    common: &CommonArgs,
+    ensemble: &LoadedEnsemble,
     server: &ZnodeServer,
 ) -> Result<(), CommandError> {
     let address = &server.address;
     let failed =
         |error: io::Error| CommandError::Local(format!("cannot read the znodes of {address}: {error}"));
-    // The files come first, because an idle session would expire while they are read.
-    let ensemble = load(files)?;
     let mut reader = ZnodeReader::connect(server).await.map_err(failed)?;
-    let mut comparison = TreeComparison::new(&ensemble);
+    let mut comparison = TreeComparison::new(ensemble);
     comparison.compare_znodes(&mut reader).await.map_err(failed)?;
     comparison.compare_built_in_acls(&mut reader).await.map_err(failed)?;
     comparison.find_additional_znodes(&mut reader).await.map_err(failed)?;

@@ -1,7 +1,8 @@
 //! Compares the events that both sides still have.
 
 use super::records::{ComparedEvent, FileReplay, ServerEvents};
-use super::{EtcdComparison, VerifiedSource};
+use super::{ComparedHistory, EtcdComparison, VerifiedSource};
+use crate::commands::etcd::watch::BATCH_REVISIONS;
 use crate::error::CommandError;
 use oarlock_types::Revision;
 
@@ -26,9 +27,15 @@ impl SourceEvents<'_> {
 
 impl EtcdComparison<'_> {
     /// Compares the events up to the common revision. Only the first difference is reported, because it shifts the rest.
-    pub(super) async fn compare_history(&mut self) -> Result<(), CommandError> {
-        eprintln!("comparing the history");
-        let mut after = self.oldest_common().await?;
+    pub(super) async fn compare_history(&mut self, part: ComparedHistory) -> Result<(), CommandError> {
+        let lowest = match part {
+            ComparedHistory::Nothing => return Ok(()),
+            ComparedHistory::Recent => Revision(self.revision.get().saturating_sub(BATCH_REVISIONS)),
+            ComparedHistory::Whole => Revision(0),
+        };
+
+        let mut after = self.oldest_common().await?.max(lowest);
+        eprintln!("comparing the history after revision {after}");
         while after < self.revision {
             let result = self.first_difference(after).await;
             if matches!(result, Ok(None)) {
@@ -37,7 +44,7 @@ impl EtcdComparison<'_> {
 
             // A compaction ends a watch, or silently takes the previous records from its events.
             let oldest = self.oldest_common().await?;
-            if oldest == after {
+            if oldest <= after {
                 self.differences.extend(result?);
                 break;
             }

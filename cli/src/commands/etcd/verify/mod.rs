@@ -1,11 +1,13 @@
 //! etcd verify: compares etcd's files, or a running etcd, with a server.
 
+pub(super) mod export;
 mod history;
 mod records;
 
 use super::connection::{ApiCluster, CallResult};
 use super::follower::MovePair;
 use super::import::lease_of_etcd;
+use super::members;
 use super::queries::LeaseTimes;
 use super::users::{self, ZERO_BYTE};
 use crate::args::CommonArgs;
@@ -32,6 +34,15 @@ const PAGE_KEYS_MAX: usize = 2_000;
 /// Time in which a running `follow` passes on a lease.
 const FOLLOW_TIME: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// The part of the history that is compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ComparedHistory {
+    Nothing,
+    /// The revisions that a running etcd sends without blocking its writes for long.
+    Recent,
+    Whole,
+}
 
 /// The side that counts as right.
 pub(super) enum VerifiedSource {
@@ -83,6 +94,12 @@ impl DifferenceList {
             }
         }
     }
+
+    /// Adds the differences of another list, each after `place`.
+    fn append(&mut self, other: Self, place: &str) {
+        self.count += other.count - other.listed.len() as u64;
+        self.extend(other.listed.iter().map(|difference| format!("{place}{difference}")));
+    }
 }
 
 /// A comparison in progress.
@@ -104,7 +121,7 @@ struct EtcdComparison<'a> {
 pub(super) async fn run(
     common: &CommonArgs,
     source: &VerifiedSource,
-    skip_history: bool,
+    history: ComparedHistory,
 ) -> Result<(), CommandError> {
     let mut target = ApiCluster::oarlock(common)?;
     target.name = "the cluster";
@@ -120,10 +137,10 @@ pub(super) async fn run(
     let mut comparison = EtcdComparison::new(source, target, is_following);
     comparison.compare_users().await?;
     if comparison.compare_leases_and_revisions().await? {
+        // The history comes first, because a watch costs etcd more with every revision that follows its start.
+        comparison.compare_history(history).await?;
         comparison.compare_keys().await?;
-        if !skip_history {
-            comparison.compare_history().await?;
-        }
+        comparison.compare_other_members().await?;
     }
     comparison.print(common)
 }
@@ -137,7 +154,13 @@ pub(super) async fn first_differing_key(
     let mut comparison =
         EtcdComparison { revision, ..EtcdComparison::new(&source, pair.oarlock.clone(), true) };
     comparison.compare_keys().await?;
+    comparison.compare_other_members().await?;
     Ok(comparison.differences.listed.into_iter().next())
+}
+
+/// Returns true for the time to live of a lease that only keys name. etcd's API rounds it to seconds.
+fn is_unlisted(ttl_ms: u64) -> bool {
+    ttl_ms.abs_diff(UNLISTED_LEASE_MS) < 1_000
 }
 
 /// Returns the entries in which two maps differ, each with a description. `describe` gets the expected value first.
@@ -259,10 +282,7 @@ impl<'a> EtcdComparison<'a> {
         let mut expected = self.source.leases().await?;
         let mut found = self.target.leases(&LeaseTimes::new()).await?;
         expected.retain(|_, ttl_ms| *ttl_ms > 0);
-        let is_unlisted = |id: &SessionId, ttl_ms: u64| {
-            ttl_ms.abs_diff(UNLISTED_LEASE_MS) < 1_000 && !expected.contains_key(id)
-        };
-        found.retain(|id, ttl_ms| *ttl_ms > 0 && !is_unlisted(id, *ttl_ms));
+        found.retain(|id, ttl_ms| *ttl_ms > 0 && (!is_unlisted(*ttl_ms) || expected.contains_key(id)));
 
         let open_ms = self.target.progress().await?.open_ms;
         let expired = expected.extract_if(.., |id, ttl_ms| !found.contains_key(id) && *ttl_ms <= open_ms);
@@ -308,6 +328,38 @@ impl<'a> EtcdComparison<'a> {
                 None => return Ok(()),
             }
         }
+    }
+
+    /// Compares the keys of the voters that have not answered so far, because the import has read only one of them.
+    ///
+    /// `HashKV` would be quicker. But it blocks a member's writes while it reads the whole history, and differs between
+    /// healthy members during a compaction.
+    async fn compare_other_members(&mut self) -> Result<(), CommandError> {
+        let VerifiedSource::Server(etcd) = self.source else { return Ok(()) };
+        if self.differences.count > 0 {
+            return Ok(());
+        }
+
+        let compared = etcd.header().await?;
+        let voters = members::survey(etcd, compared.cluster_id).await?;
+        if let Some(missing) = voters.describe_missing() {
+            eprintln!("warning: these members of etcd do not answer, and are not compared: {missing}");
+        }
+        for (name, member) in voters.answering {
+            if member.header().await?.member_id == compared.member_id {
+                continue;
+            }
+            let source = VerifiedSource::Server(Box::new(member));
+            let mut of_member = EtcdComparison::new(&source, self.target.clone(), self.is_following);
+            of_member.revision = self.revision;
+            of_member.compare_keys().await?;
+
+            let place = format!(
+                "etcd's members differ, so remove the wrong one with `etcdctl member remove`. Compared with {name}, "
+            );
+            self.differences.append(of_member.differences, &place);
+        }
+        Ok(())
     }
 
     /// Reads the next page of the source, and that of the target.

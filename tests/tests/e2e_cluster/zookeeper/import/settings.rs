@@ -43,3 +43,26 @@ async fn a_member_starts_with_the_translated_settings_and_no_secret_is_printed()
     let anonymous = connect(&cluster.members[0]).await;
     assert_eq!(anonymous.get_data("/private").await.expect("ACLs are skipped").0, b"secret");
 }
+
+#[test]
+fn the_import_warns_of_a_kerberos_rule_that_would_stop_a_member() {
+    let copy = EnsembleCopy::of_newest_server("3.9.5");
+    let write = |name: &str, text: &str| fs::write(copy.path(name), text).expect("there is space");
+    write(
+        "zoo-cfg",
+        "clientPort=2181\nauthProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n",
+    );
+    write(
+        "jaas",
+        "Server {\n com.sun.security.auth.module.Krb5LoginModule required keyTab=\"/zk.keytab\";\n};",
+    );
+    let flags = ["zoo-cfg", "jvm-options", "jaas"].map(|flag| format!("--{flag}={}", copy.path(flag)));
+
+    for (name, pattern, is_usable) in [("quoted", r"@\QAWAY.TEST\E", true), ("behind", "(?<=a)b", false)] {
+        write("jvm-options", &format!("java\0-Dzookeeper.security.auth_to_local=RULE:[1:$1]s/{pattern}//\0"));
+        let import = ["zookeeper", "import", &copy.path("zk"), "--to", &copy.path(name)];
+        let output = Oarlock::new(&[]).run(&[&import[..], &flags.each_ref().map(String::as_str)].concat());
+        assert!(output.code == 0 && output.out.contains("zookeeper-kerberos-rules"), "{output:?}");
+        assert_eq!(output.err.contains("a member does not start with these rules"), !is_usable, "{output:?}");
+    }
+}

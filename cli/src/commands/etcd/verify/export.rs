@@ -1,0 +1,116 @@
+//! etcd verify --way-back: proves that the new etcd has every write that Oarlock has acknowledged.
+//!
+//! The two clusters must not run together, because a frozen Oarlock renews leases that etcd would let expire. So the proof
+//! has two halves, which the export links:
+//!
+//! | compared with the export | must hold besides |
+//! | --- | --- |
+//! | Oarlock, just before it stops | it is frozen |
+//! | each member of the new etcd, before clients get there | Oarlock has stopped, which the first half has allowed |
+
+use super::{DifferenceList, EtcdComparison, VerifiedSource, is_unlisted};
+use crate::args::CommonArgs;
+use crate::commands::etcd::advice::with_advice;
+use crate::commands::etcd::connection::ApiCluster;
+use crate::commands::etcd::{freeze, members};
+use crate::error::CommandError;
+use oarlock_etcd_files::{EtcdDatabase, RowChange};
+use oarlock_types::Revision;
+
+const EXPORT_AGAIN: &str = "Do not stop Oarlock, and send no clients to etcd. To go on, delete the export, and begin again \
+    with `oarlock etcd freeze --oarlock`. To stay with Oarlock, add --undo";
+const RESTORE_AGAIN: &str = "Send no clients to etcd yet. Start all its members from the export, with `etcdutl snapshot \
+    restore` and new data directories, and run this command again";
+
+/// Compares an export with Oarlock, or with `etcd` if that is named.
+pub(in crate::commands::etcd) async fn run(
+    common: &CommonArgs,
+    export: Result<EtcdDatabase, CommandError>,
+    etcd: Option<ApiCluster>,
+) -> Result<(), CommandError> {
+    let export = export.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
+    let source = VerifiedSource::File(Box::new(export));
+    let Some(etcd) = etcd else {
+        return compare_with_oarlock(common, &source).await.map_err(|error| with_advice(error, EXPORT_AGAIN));
+    };
+
+    let stopped = members::check_oarlock_stopped(common, &etcd.urls).await;
+    stopped.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
+    compare_with_etcd(common, &source, etcd).await.map_err(|error| with_advice(error, RESTORE_AGAIN))
+}
+
+async fn compare_with_oarlock(common: &CommonArgs, source: &VerifiedSource) -> Result<(), CommandError> {
+    let VerifiedSource::File(export) = source else { unreachable!("an export is a file") };
+    let oarlock = freeze::own_cluster(common).await?;
+    let frozen = oarlock.frozen_position().await?;
+    let revision = Revision(frozen.revision);
+    check_revision(export, revision)?;
+
+    let mut comparison = EtcdComparison { revision, ..EtcdComparison::new(source, oarlock.clone(), false) };
+    comparison.compare_users().await?;
+    comparison.compare_keys().await?;
+
+    // Passwords and leases change without a revision.
+    if oarlock.auth_status().await?.is_some_and(|own| own.auth_revision != export.contents().auth_revision) {
+        comparison.differences.extend(["users or passwords have changed since the export".to_owned()]);
+    }
+    let exported = source.leases().await?;
+    let mut own = oarlock.own_leases().await?;
+    own.retain(|id, ttl_ms| !exported.contains_key(id) && !is_unlisted(*ttl_ms));
+    comparison.differences.extend(own.keys().map(|id| format!("lease {:x} is not in the export", id.get())));
+
+    // The comparison may have taken long.
+    if oarlock.frozen_position().await? != frozen {
+        return Err(CommandError::ConditionFailed("Oarlock has taken writes during the comparison".into()));
+    }
+    comparison.print(common)
+}
+
+/// Checks that the export ends at Oarlock's revision. It may go beyond that only to delete the keys of dropped sessions.
+fn check_revision(export: &EtcdDatabase, revision: Revision) -> Result<(), CommandError> {
+    let last = export.contents().revision;
+    let mut fits = last >= revision && export.contents().compacted <= revision;
+    if last > revision {
+        for row in export.rows() {
+            let row = row?;
+            fits &= row.revision <= revision || matches!(row.change, RowChange::Delete(_));
+        }
+    }
+
+    if fits {
+        return Ok(());
+    }
+    Err(CommandError::ConditionFailed(format!(
+        "the export ends at revision {last}, but Oarlock is frozen at revision {revision}"
+    )))
+}
+
+/// Compares at the export's revision, so that later expiries and writes do not count.
+async fn compare_with_etcd(
+    common: &CommonArgs,
+    source: &VerifiedSource,
+    etcd: ApiCluster,
+) -> Result<(), CommandError> {
+    let revision = source.revision().await?;
+    // The etcd from before the move may have the same keys, but takes no writes.
+    etcd.own_alarms(|_| false).await?;
+
+    let mut comparison = EtcdComparison { revision, ..EtcdComparison::new(source, etcd.clone(), false) };
+    comparison.compare_users().await?;
+
+    // A member that has started from an old data directory may join the others unnoticed.
+    for (name, member) in members::all_voters(&etcd).await? {
+        let found = member.revision().await?;
+        let mut differences = DifferenceList::default();
+        if found < revision {
+            differences.extend([format!("the revision is {found} instead of {revision}")]);
+        } else {
+            let mut of_member = EtcdComparison { revision, ..EtcdComparison::new(source, member, false) };
+            of_member.compare_keys().await?;
+            comparison.keys = of_member.keys;
+            differences = of_member.differences;
+        }
+        comparison.differences.append(differences, &format!("at etcd's member {name}, "));
+    }
+    comparison.print(common)
+}
