@@ -254,7 +254,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 
 NIGHTLY := check-clone check-packages year compat site console test-all test-long test-optimized conformance findings offline recovery planted \
   fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=20" soak-clients \
-  soak-workers outbox half-alive mistakes flipped-bits bounds places etcd-move "controls MINUTES=30"
+  soak-workers outbox half-alive mistakes flipped-bits bounds places etcd-move slips "controls MINUTES=30"
 nightly-parts:
 	@printf '%s\n' $(NIGHTLY)
 
@@ -294,9 +294,13 @@ conformance-zookeeper: setup #t only ZooKeeper's clients; or some: make conforma
 
 etcd-move: build #t Kubernetes, Patroni and 1 GiB move from etcd, and 20,000 Pods run on both; or one: make etcd-move ONLY=move_patroni
 	@./deploy/setup.sh --etcd-move
-	failed=0; for script in $(or $(ONLY),move_kubernetes move_patroni move_scale compare_pods); do \
+	failed=0; for script in $(or $(ONLY),move_kubernetes move_patroni move_scale spared_writers compare_pods); do \
 	  ./tests/conformance/from_etcd/$$script.py $(BIN) || failed=1; \
 	done; exit $$failed
+
+slips: build #t the manual's moves from etcd and ZooKeeper and back, with one slip each; or some: make slips ONLY="back-to-etcd 3.7"
+	@./deploy/setup.sh --conformance
+	./tests/conformance/slips/run.py $(BIN) --seed $(NEW_SEED) --only "$(ONLY)"
 
 previous: #r build the previous release's oarlockd, for tests beside its members, and print its path
 	@$(MAKE) -s setup >&2

@@ -99,6 +99,7 @@ if [ "${1:-}" = --conformance ]; then
 fi
 if [ "${1:-}" = --etcd-move ]; then
   need "ls /usr/sbin/haproxy" haproxy # leads the clients from etcd to Oarlock
+  need "command -v socat" socat # sends commands to HAProxy
   need "command -v openssl" openssl
   need "/usr/bin/python3 -c 'import ensurepip'" python3-venv # installs Patroni
   need "ls /usr/lib/postgresql/*/bin/postgres" postgresql

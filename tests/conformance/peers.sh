@@ -8,7 +8,7 @@
 # Also installs the programs that zookeeper/programs moves from ZooKeeper to Oarlock: solr, kafka, hbase, clickhouse and
 # patroni. For each it prints a folder: SOLR=... Solr needs micromamba, and ClickHouse needs Debian 12.
 #
-# etcd-3.4, etcd-3.5 and etcd-3.6 install that version with its tools, and print their folder: ETCD_3_4=...
+# etcd-3.4 to etcd-3.7 install that version with its tools, and print their folder: ETCD_3_4=...
 # Version 3.4 is the package of Debian 12.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -85,7 +85,7 @@ program() { # name, version, function that installs it
   printf '%s=%q ' "${1^^}" "$folder"
 }
 
-for server in "${@:?etcd, etcd-3.4, etcd-3.5, etcd-3.6, zookeeper, solr, kafka, hbase, clickhouse or patroni}"; do
+for server in "${@:?etcd, etcd-3.4 to etcd-3.7, zookeeper, solr, kafka, hbase, clickhouse or patroni}"; do
   case $server in
     etcd)
       if [ ! -x "$etcd" ]; then
@@ -96,7 +96,7 @@ for server in "${@:?etcd, etcd-3.4, etcd-3.5, etcd-3.6, zookeeper, solr, kafka, 
       printf 'ETCD=%q ' "$etcd" ;;
     etcd-3.4) program etcd_3_4 3.4.23 install_debian_etcd ;;
     etcd-3.5) build_etcd 3.5 ./etcd ./etcdctl ;;
-    etcd-3.6) build_etcd 3.6 ./etcd ./etcdctl go.etcd.io/etcd/etcdutl/v3 ;;
+    etcd-3.6 | etcd-3.7) build_etcd "${server#etcd-}" ./etcd ./etcdctl go.etcd.io/etcd/etcdutl/v3 ;;
     zookeeper)
       need java openjdk-17-jre-headless
       # An interrupted download leaves a directory with only some of the jars.
@@ -114,7 +114,7 @@ for server in "${@:?etcd, etcd-3.4, etcd-3.5, etcd-3.6, zookeeper, solr, kafka, 
         { echo "peers.sh: PostgreSQL is missing: apt-get install postgresql" >&2; exit 1; }
       program patroni 4.1.5 install_patroni ;;
     *)
-      echo "peers.sh: $server is none of etcd, etcd-3.4, etcd-3.5, etcd-3.6, zookeeper, solr, kafka, hbase, clickhouse, patroni" >&2
+      echo "peers.sh: $server is none of etcd, etcd-3.4 to etcd-3.7, zookeeper, solr, kafka, hbase, clickhouse, patroni" >&2
       exit 2 ;;
   esac
 done

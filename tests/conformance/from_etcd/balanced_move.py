@@ -2,9 +2,11 @@
 
 import argparse
 import contextlib
+import json
 import os
+import re
+import shlex
 import shutil
-import socket
 import sys
 import tempfile
 import time
@@ -13,9 +15,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from members import HOST, Flags, Member, Processes, free_ports, wait_until
+from members import HOST, Flags, Processes, free_ports, wait_until
 
-from from_etcd.servers import ENVIRONMENT, Etcd, Oarlock, exit_on_signals, run
+from from_etcd.servers import CHECKOUT, ENVIRONMENT, Etcd, Oarlock, ServerError, exit_on_signals, restore_member, run
 
 # The folder into which deploy/setup.sh installs.
 INSTALLED = Path(os.environ.get("OARLOCK_SERVERS", Path.home() / ".cache/oarlock/servers"))
@@ -24,21 +26,8 @@ PAUSE_MAX = 5
 # Seconds for a step whose duration grows with the data.
 STEP_TIMEOUT = 1800
 
-# All six members are listed, and nobody has to switch: a frozen etcd and an Oarlock that has not opened fail the check.
-# Old connections end with their members. With retries, HAProxy would hold new ones for 3 s at a member that has just ended.
-HAPROXY_CONFIGURATION = """\
-listen etcd
-    bind {address}
-    mode tcp
-    maxconn 400
-    retries 0
-    timeout connect 1s
-    timeout check 5s
-    timeout client 1h
-    timeout server 1h
-    option httpchk GET /readyz
-    default-server check inter 200ms rise 1
-"""
+# The balancer's configuration and script, as the manual recommends them.
+EXAMPLES = CHECKOUT / "deploy/etcd-move"
 
 
 def argument_parser(description: str | None) -> argparse.ArgumentParser:
@@ -80,32 +69,28 @@ def work_folder(kept_logs: Path | None) -> Iterator[Path]:
 
 
 class BalancedMove(contextlib.ExitStack):
-    """Three members of etcd 3.6 and three of Oarlock behind one address. The end of the `with` block kills them."""
+    """Three members of etcd and three of Oarlock behind one address. The end of the `with` block kills them."""
 
-    def __init__(self, programs: Path, folder: Path, certificates: Path | None = None, flags: Flags | None = None) -> None:
+    def __init__(
+        self, programs: Path, folder: Path, certificates: Path | None = None, flags: Flags | None = None, version: str = "3.6"
+    ) -> None:
         super().__init__()
-        self.etcd = self.enter_context(Etcd("3.6", folder / "etcd", 3, certificates, flags))
+        self.etcd = self.enter_context(Etcd(version, folder / "etcd", 3, certificates, flags))
         self.oarlock = self.enter_context(Oarlock(programs, folder / "oarlock", 3, certificates, flags))
         self.port = free_ports(1)[0]
         self._folder = folder / "move"
         self._folder.mkdir()
         self._processes = self.enter_context(Processes(logs=self._folder, environment=ENVIRONMENT))
+        self._route_command = ["env", f"HAPROXY_SOCKET={self._folder}/admin.sock", str(EXAMPLES / "route")]
 
     def start_etcd(self) -> None:
         """Starts etcd and the balancer."""
         self.etcd.start()
 
-        text = HAPROXY_CONFIGURATION.format(address=f"{HOST}:{self.port}")
-        for side, cluster in (("etcd", self.etcd), ("oarlock", self.oarlock)):
-            for member in cluster.members:
-                text += f"    server {side}-{member.name} {HOST}:{member.port} port {urlsplit(member.metrics_url or '').port}\n"
         configuration = self._folder / "haproxy.cfg"
-        configuration.write_text(text)
+        configuration.write_text(self._haproxy_configuration())
         self._processes.spawn("haproxy", ["/usr/sbin/haproxy", "-db", "-f", configuration])
-
-        # HAProxy takes every server for healthy until its first check.
-        wait_until(lambda: self._log("haproxy").count("is DOWN") >= len(self.oarlock.members), "HAProxy's first checks")
-        socket.create_connection((HOST, self.port)).close()
+        wait_until(lambda: self._route("etcd"), "HAProxy", retry_on=(ServerError,))
 
     def follow(self) -> None:
         """Starts Oarlock with etcd's data, and returns when it has caught up."""
@@ -129,8 +114,10 @@ class BalancedMove(contextlib.ExitStack):
 
     def switch(self) -> None:
         stop = "kill -9 " + " ".join(map(str, self.etcd.pids))
+        flags = ["--route", shlex.join(self._route_command), "--stop-etcd", stop, "--output=json"]
         with timed("switch"):
-            run(self.oarlock.command("etcd", "switch", *self.etcd.source_flags(), "--stop-etcd", stop))
+            result = json.loads(run(self.oarlock.command("etcd", "switch", *self.etcd.source_flags(), *flags), STEP_TIMEOUT))
+        report(f"switch reports a pause of {result['paused_ms']} ms")
         assert self.follower.wait(60) == 0, f"follow has failed:\n{self._log('follow')}"
         wait_until(lambda: not self.etcd.pids, "the end of etcd's processes", 5)
 
@@ -138,6 +125,7 @@ class BalancedMove(contextlib.ExitStack):
         """Replaces Oarlock by a new etcd at the addresses of the old one."""
         snapshot = self._folder / "frozen.oar"
         exported = self._folder / "etcd.db"
+        verify = self.oarlock.command("etcd", "verify", exported, "--way-back")
         for member in self.etcd.members:
             shutil.rmtree(member.data)
 
@@ -146,17 +134,38 @@ class BalancedMove(contextlib.ExitStack):
             self.oarlock.save(snapshot)
         with timed("back: export"):
             run(self.oarlock.command("etcd", "export", snapshot, "--to", exported))
-        # Writes are waiting, so all members restore at once.
-        with timed("back: restore three members"), ThreadPoolExecutor() as pool:
-            list(pool.map(lambda member: self._restore_etcd(member, exported), self.etcd.members))
-        with timed("back: stop Oarlock and start etcd"):
+        with timed("back: verify, and stop Oarlock"):
+            run(verify)
             self.oarlock.kill()
-            self.etcd.start()
 
-    def _restore_etcd(self, member: Member, snapshot: Path) -> None:
-        names = ("name", "data-dir", "initial-cluster", "initial-advertise-peer-urls")
-        flags = [f"--{name}={member.default_flags()[name]}" for name in names]
-        run([self.etcd.programs / "etcdutl", "snapshot", "restore", snapshot, *flags])
+        # Writes are waiting, so all members restore at once.
+        with timed("back: restore three members, and start them"), ThreadPoolExecutor() as pool:
+            list(pool.map(lambda member: restore_member(self.etcd.restore_tool, member, exported), self.etcd.members))
+            self.etcd.start()
+        with timed("back: verify etcd"):
+            run([*verify, *self.etcd.source_flags()])
+        self._route("etcd")
+
+    def _route(self, cluster: str) -> bool:
+        run([*self._route_command, cluster])
+        return True
+
+    def _haproxy_configuration(self) -> str:
+        """Returns the example with this test's addresses. With certificates, it takes the lines for Kubernetes."""
+        text = (EXAMPLES / "haproxy.cfg").read_text()
+        if certificates := self.etcd.certificates:
+            text = re.sub(r"(?m)^    (mode|bind|default-server) .*\n", "", text)
+            text = re.sub(r"(?m)^    #(?=\w)", "    ", text).replace("/etc/haproxy", str(certificates))
+            for name in ("server", "client"):
+                parts = [(certificates / f"{name}.{ending}").read_text() for ending in ("crt", "key")]
+                (certificates / f"{name}.pem").write_text("".join(parts))
+
+        for network, cluster in (("10.0.1", self.etcd), ("10.0.0", self.oarlock)):
+            for number, member in enumerate(cluster.members, 1):
+                address = f"{HOST}:{member.port} port {urlsplit(member.metrics_url or '').port}"
+                text = text.replace(f"{network}.{number}:2379", address)
+        text = text.replace("bind :2379", f"bind {HOST}:{self.port}").replace("127.0.0.1:1 ", f"{HOST}:{free_ports(1)[0]} ")
+        return text.replace("/run/haproxy", str(self._folder))
 
     def _is_following(self) -> bool:
         assert self.follower.poll() is None, f"follow has ended early:\n{self._log('follow')}"

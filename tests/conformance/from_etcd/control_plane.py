@@ -133,7 +133,7 @@ class ControlPlane(Processes):
             changed = api.call("PATCH", f"{CONFIG_MAPS}/counter", {"data": {"number": str(number)}})
             return int(changed["metadata"]["resourceVersion"])
 
-        return BackgroundWriter(write)
+        return BackgroundWriter(write, interval=0)
 
     def deployment_writer(self) -> BackgroundWriter:
         """Returns a writer that scales up to ten Deployments up and down, so that Pods are created and deleted."""

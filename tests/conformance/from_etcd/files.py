@@ -211,7 +211,7 @@ class FileChecks:
         with self.new_etcd("planted") as etcd:
             etcd.restore(self.write("planted.db", with_all))
             etcd.start()
-            output = self.verify(oarlock, *etcd.source_flags(), status=CONDITION_FAILED)
+            output = self.verify(oarlock, *etcd.source_flags(), "--whole-history", status=CONDITION_FAILED)
         for difference in differences:
             expect_line(output, difference.report)
         self.report(f"verify finds none but the {len(differences)} planted differences, in a file and in a server")

@@ -8,6 +8,7 @@ import argparse
 import contextlib
 import functools
 import itertools
+import os
 import random
 import shlex
 import shutil
@@ -22,11 +23,11 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "cluster"))
 
-from members import pause_process
+from members import pause_process, wait_until
 
 from from_etcd.json_client import JsonClient, RequestFailed
 from from_etcd.sample_data import ROOT
-from from_etcd.servers import ETCD_VERSIONS, exit_on_signals
+from from_etcd.servers import ETCD_VERSIONS, exit_on_signals, restore_member
 from from_etcd.watched_move import RunningCommand, WatchedMove, watched_move
 
 SIGNALS = (signal.SIGINT, signal.SIGKILL)
@@ -334,6 +335,89 @@ def exceed_quota(move: WatchedMove, _generator: random.Random) -> None:
     complete(move, switch)
 
 
+def disarm_half(move: WatchedMove, _generator: random.Random) -> None:
+    move.begin().interrupt()
+    Interruption(SEALED, signal.SIGKILL).strike(move.start("switch"))
+
+    # Tools for defragmentation disarm only NOSPACE. In 3.4, that ends the effect of CORRUPT, too.
+    client = JsonClient(move.etcd)
+    for alarm in client.call("maintenance/alarm")["alarms"]:
+        client.call("maintenance/alarm", action="DEACTIVATE", memberID=alarm["memberID"], alarm="NOSPACE")
+    move.check_only_etcd_writes()
+
+    move.start("switch").expect_failure("disarmed half of an earlier freeze")
+    move.start("cancel").expect_success()
+    complete(move, move.start("switch"))
+
+
+def grant_lease_again(move: WatchedMove, _generator: random.Random) -> None:
+    client = JsonClient(move.etcd)
+    for lease in (7, 8):
+        client.call("lease/grant", ID=lease, TTL=1000)
+    move.begin()
+
+    # The switch has read all times to live when it holds the clients.
+    held = move.folder / "held"
+    os.mkfifo(held)
+    switch = move.start("switch", "--route", f"route() {{ [ $1 != none ] || cat {shlex.quote(str(held))}; }}; route")
+    with held.open("w"):
+        for lease in (7, 8):
+            client.call("lease/revoke", ID=lease)
+        for lease in (7, 9):
+            client.call("lease/grant", ID=lease, TTL=2000)
+        client.put(b"/leased", lease=7)
+    complete(move, switch)
+
+    leases = JsonClient(move.oarlock, ROOT).leases()
+    assert [leases.get(lease) for lease in (7, 8, 9)] == [2000, None, 2000], leases
+
+
+def let_members_differ(move: WatchedMove, _generator: random.Random) -> None:
+    snapshots = [move.folder / name for name in ("right.db", "wrong.db")]
+    JsonClient(move.etcd).put(b"/disputed", b"the right value")
+    move.etcd.save(snapshots[0])
+    move.etcd.kill()
+    move.etcd_writer.writes.clear()
+
+    # The first member, from which the import reads, has another value at the same revision.
+    snapshots[1].write_bytes(snapshots[0].read_bytes().replace(b"the right value", b"the wrong value"))
+    for member in move.etcd.members:
+        shutil.rmtree(member.data)
+        restore_member(move.etcd.restore_tool, member, snapshots[member is move.etcd.members[0]], "--skip-hash-check")
+    move.etcd.start()
+
+    move.begin()
+    for verb in ("verify", "switch"):
+        move.start(verb).expect_failure("etcd's members differ")
+    JsonClient(move.etcd).put(b"/disputed", b"settled")
+    complete(move, move.start("switch"))
+
+
+def name_learner_first(move: WatchedMove, _generator: random.Random) -> None:
+    learner = move.etcd.members[0]
+    listed = JsonClient(move.etcd).call("cluster/member/list")["members"]
+    own_id = next(member["ID"] for member in listed if member["name"] == learner.name)
+    voter = JsonClient(move.etcd)
+    voter.member_index = 1
+
+    # etcd changes its members only when all have been connected for five seconds.
+    def change(path: str, **request: object) -> None:
+        wait_until(lambda: voter.call(path, **request), path, retry_on=(RequestFailed,))
+
+    change("cluster/member/remove", ID=own_id)
+    move.etcd.kill(learner)
+    shutil.rmtree(learner.data)
+    change("cluster/member/add", peerURLs=[learner.peer_url], isLearner=True)
+    learner.flags = {**learner.flags, "initial-cluster-state": "existing"}
+    move.etcd.start()
+
+    move.begin()
+    move.start("verify").expect_success()
+    complete(move, move.start("switch"))
+    # Later checks read from the first member.
+    move.etcd.members.reverse()
+
+
 @dataclass(frozen=True)
 class Scenario:
     # Ends with an open Oarlock.
@@ -357,6 +441,10 @@ SCENARIOS = {
     "short-lease": Scenario(hold_short_lease, size=3, versions=["3.6"]),
     "restored-etcd": Scenario(restore_etcd_meanwhile, versions=["3.5"]),
     "quota": Scenario(exceed_quota, versions=["3.4", "3.5"]),
+    "half-disarmed": Scenario(disarm_half, versions=["3.4"]),
+    "lease-granted-again": Scenario(grant_lease_again, versions=["3.7"]),
+    "members-differ": Scenario(let_members_differ, size=3, versions=["3.7"]),
+    "learner": Scenario(name_learner_first, size=3, versions=["3.6", "3.7"]),
 }
 
 

@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """Moves a running Kubernetes control plane from etcd to Oarlock and back, while its Deployments change.
 
-On the way to Oarlock, writes may pause for 5 s, and no component may restart. The pause of the way back grows with the
-data, so it is only reported, with the components that it has ended. Open watches must miss nothing in either direction.
+On the way to Oarlock, no request may fail or take 5 s, and no component may restart. The pause of the way back grows with
+the data, so it is only reported, with the components that it has ended. Open watches must miss nothing in either direction.
 """
 
 import contextlib
+import itertools
 import json
 import sys
 import threading
@@ -19,8 +20,8 @@ from members import HOST, wait_until
 
 from from_etcd.balanced_move import PAUSE_MAX, BalancedMove, argument_parser, report, timed, work_folder
 from from_etcd.control_plane import CONFIG_MAPS, DEPLOYMENTS, ELECTED_COMPONENTS, PODS, STORE_FLAGS, ControlPlane
-from from_etcd.servers import make_certificates
-from from_etcd.traffic import REQUEST_ERRORS, BackgroundWriter
+from from_etcd.servers import ETCD_VERSIONS, make_certificates
+from from_etcd.traffic import QUIET_WRITES, REQUEST_ERRORS, BackgroundWriter, JsonConnection, in_parallel
 
 # Seconds of further work after a move. Within the 15 s of its Lease, a component that cannot renew it exits.
 OBSERVATION = 16
@@ -81,20 +82,35 @@ class OpenWatch:
         assert not different, f"{prefix} and the watch differ in the revisions {sorted(different)[:20]}"
 
 
+def grant_leases(move: BalancedMove, count: int) -> None:
+    def connect() -> JsonConnection:
+        return JsonConnection(move.etcd.members[0].port, move.etcd.tls_context)
+
+    in_parallel(lambda etcd, number: etcd.call("POST", "/v3/lease/grant", {"TTL": WATCH_TIMEOUT + number}), connect, count)
+
+
 def move_to_oarlock(move: BalancedMove, plane: ControlPlane, writer: BackgroundWriter) -> float:
     """Returns the longest pause of writes, from the first command on."""
     leaders = plane.leaders()
     caches = plane.cache_initializations()
 
+    quiet_since = time.monotonic()
+    writer.wait_for_writes(QUIET_WRITES)
     began = time.monotonic()
     move.follow()
+    followed = time.monotonic()
     move.verify()
+    rates = [writer.rate(*span) for span in itertools.pairwise((quiet_since, began, followed, time.monotonic()))]
+    report("requests a second: {:.0f} before, {:.0f} during follow, {:.0f} during verify".format(*rates))
     report(f"before the switch, writes paused for at most {writer.longest_pause(began):.2f} s")
     move.switch()
     time.sleep(OBSERVATION)
 
     pause = writer.longest_pause(began)
     report(f"to Oarlock: writes paused for at most {pause:.2f} s; {plane.cache_initializations() - caches} caches were rebuilt")
+    slowest = max(write.duration for write in writer.acknowledged)
+    report(f"of {len(writer.acknowledged):,} requests, {len(writer.errors)} failed; the slowest took {slowest:.2f} s")
+    assert not writer.errors, f"requests have failed: {writer.errors[:3]}"
     assert not plane.exited(), f"{plane.exited()} exited"
     assert plane.leaders() == leaders, "a component was elected anew"
     return pause
@@ -133,21 +149,25 @@ def check_round_trip(move: BalancedMove, plane: ControlPlane) -> None:
     pods.check()
     pods.check_against_store(move, "/registry/pods/")
     report(f"three open watches got all {sum(len(watch.revisions) for watch in (config_maps, deployments, pods)):,} events")
-    assert pause <= PAUSE_MAX, f"writes paused for {pause:.2f} s on the way to Oarlock"
+    assert pause < PAUSE_MAX, f"writes paused for {pause:.2f} s on the way to Oarlock"
 
 
 def main() -> None:
     parser = argument_parser(__doc__)
     parser.add_argument("--pods", type=int, default=10_000, metavar="N", help="default: %(default)s")
+    parser.add_argument("--leases", type=int, default=30_000, metavar="N", help="default: %(default)s")
+    parser.add_argument("--version", choices=ETCD_VERSIONS, default="3.6", help="of etcd; default: %(default)s")
     arguments = parser.parse_args()
 
     with work_folder(arguments.logs) as folder:
         certificates = make_certificates(folder / "certificates")
         with (
-            BalancedMove(arguments.programs, folder, certificates, STORE_FLAGS) as move,
+            BalancedMove(arguments.programs, folder, certificates, STORE_FLAGS, arguments.version) as move,
             ControlPlane(folder / "kubernetes", certificates) as plane,
         ):
             move.start_etcd()
+            with timed(f"grant {arguments.leases:,} leases"):
+                grant_leases(move, arguments.leases)
             # Kubernetes' default of five minutes is longer than the test.
             plane.start(f"https://{HOST}:{move.port}", compaction_interval="1m")
             with timed(f"create {arguments.pods:,} Pods"):

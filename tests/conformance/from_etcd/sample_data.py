@@ -25,16 +25,16 @@ QUICK = {"bcrypt-cost": 4, "heartbeat-interval": 50, "election-timeout": 500}
 BUMP = 1_000_000
 
 
-def enable_auth(etcd: Etcd) -> None:
+def enable_auth(cluster: Cluster) -> None:
     """Adds `ROOT` and `APP`, each with a role of its name, and makes `ROOT` the cluster's user."""
-    client = JsonClient(etcd)
+    client = JsonClient(cluster)
     for name, password in (user.split(":") for user in (ROOT, APP)):
         client.call("auth/user/add", name=name, password=password)
         client.call("auth/role/add", name=name)
         client.call("auth/user/grant", user=name, role=name)
     client.call("auth/role/grant", name="app", perm={"permType": "READWRITE", "key": b"/app/", "range_end": b"/app0"})
     client.call("auth/enable")
-    etcd.user = ROOT
+    cluster.user = ROOT
 
 
 def bump_revision(etcd: Etcd) -> None:

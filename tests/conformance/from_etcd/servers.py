@@ -1,4 +1,4 @@
-"""Starts a cluster of etcd 3.4, 3.5 or 3.6, or of Oarlock, on free loopback ports.
+"""Starts a cluster of etcd 3.4 to 3.7, or of Oarlock, on free loopback ports.
 
 A script adds tests/conformance to `sys.path`, and imports `from_etcd.servers`:
 
@@ -30,7 +30,7 @@ sys.path.insert(0, str(CHECKOUT / "tests/cluster"))
 
 from members import HOST, Flags, Member, Processes, loopback_url, reserve_port, wait_until
 
-ETCD_VERSIONS = ("3.4", "3.5", "3.6")
+ETCD_VERSIONS = ("3.4", "3.5", "3.6", "3.7")
 # Without the variables that would point a server or a command at another cluster.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("OARLOCK_", "ETCD"))}
 
@@ -162,10 +162,8 @@ class Cluster:
         return (self.folder / f"{member.name}.log").read_text(errors="replace")
 
     def _restore(self, tool: Path, snapshot: Path, flags: Sequence[str]) -> None:
-        names = ("name", "data-dir", "initial-cluster", "initial-advertise-peer-urls")
         for member in self.members:
-            identity = [f"--{name}={member.default_flags()[name]}" for name in names]
-            run([tool, "snapshot", "restore", snapshot, *identity, *flags])
+            restore_member(tool, member, snapshot, *flags)
 
     def _tls_flags(self, prefix: str) -> list[str]:
         files = {"cacert": "ca.crt", "cert": "client.crt", "key": "client.key"}
@@ -204,6 +202,12 @@ class Cluster:
         return member
 
 
+def restore_member(tool: Path, member: Member, snapshot: Path, *flags: str) -> None:
+    names = ("name", "data-dir", "initial-cluster", "initial-advertise-peer-urls")
+    identity = [f"--{name}={member.default_flags()[name]}" for name in names]
+    run([tool, "snapshot", "restore", snapshot, *identity, *flags])
+
+
 def is_running(member: Member) -> bool:
     return member.process is not None and member.process.poll() is None
 
@@ -224,9 +228,13 @@ class Etcd(Cluster):
     def save(self, snapshot: Path) -> None:
         self.etcdctl("snapshot", "save", snapshot, member=self.leader())
 
+    @property
+    def restore_tool(self) -> Path:
+        return self.programs / ("etcdctl" if self.version in ("3.4", "3.5") else "etcdutl")
+
     def restore(self, snapshot: Path, *flags: str) -> None:
         """Creates the data directories with this version's own tool."""
-        self._restore(self.programs / ("etcdutl" if self.version == "3.6" else "etcdctl"), snapshot, flags)
+        self._restore(self.restore_tool, snapshot, flags)
 
     def source_flags(self) -> list[str]:
         """Returns the flags that name this cluster as the source of `oarlock etcd`."""

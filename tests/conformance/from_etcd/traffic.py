@@ -7,6 +7,7 @@ import ssl
 import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any, Self
 
@@ -15,6 +16,9 @@ from members import HOST, wait_until
 from from_etcd.servers import ServerError
 
 REQUEST_ERRORS = (ServerError, OSError, http.client.HTTPException)
+CONNECTIONS = 16
+# Number of writes that show the undisturbed rate.
+QUIET_WRITES = 200
 
 
 class JsonConnection:
@@ -48,6 +52,20 @@ class AcknowledgedWrite:
     number: int
     revision: int
     time: float
+    # Seconds from the request to its response.
+    duration: float
+
+
+def in_parallel(call: Callable[[JsonConnection, int], object], connect: Callable[[], JsonConnection], count: int) -> None:
+    """Makes `count` numbered calls on several connections, so that etcd syncs them together."""
+
+    def work(first: int) -> None:
+        connection = connect()
+        for number in range(first, count, CONNECTIONS):
+            call(connection, number)
+
+    with ThreadPoolExecutor(CONNECTIONS) as pool:
+        list(pool.map(work, range(CONNECTIONS)))
 
 
 class BackgroundWriter:
@@ -84,11 +102,17 @@ class BackgroundWriter:
         assert self.acknowledged[0].time <= since, "no write was acknowledged before the measurement"
         return max(later.time - earlier.time for earlier, later in itertools.pairwise(self.acknowledged) if later.time > since)
 
+    def rate(self, since: float, until: float) -> float:
+        """Returns the acknowledgements per second."""
+        return sum(since <= write.time < until for write in self.acknowledged) / (until - since)
+
     def _run(self) -> None:
         for number in itertools.count():
             try:
+                sent = time.monotonic()
                 revision = self._write(number)
-                self.acknowledged.append(AcknowledgedWrite(number, revision, time.monotonic()))
+                now = time.monotonic()
+                self.acknowledged.append(AcknowledgedWrite(number, revision, now, now - sent))
             except REQUEST_ERRORS as error:
                 self.errors.append(error)
             if self._stopping.wait(self._interval):

@@ -1,0 +1,1 @@
+"""Types the moves of the manual with one slip each; see run.py."""

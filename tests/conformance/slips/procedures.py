@@ -1,0 +1,382 @@
+"""The four moves of the manual: their servers, the reader's scripts, and what can go wrong around them."""
+
+import abc
+import contextlib
+import shlex
+import shutil
+import tempfile
+import tomllib
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, ClassVar
+
+from from_etcd.json_client import JsonClient, RequestFailed
+from from_etcd.sample_data import ROOT, enable_auth
+from from_etcd.servers import Cluster, Etcd, Oarlock, ServerError, is_running, restore_member
+from members import HOST, reserve_port
+from servers import Ensemble
+
+from slips.clients import KeyClient, SideWriter, StoreClient, ZnodeClient
+from slips.desk import Desk
+from slips.manual import TypedLine
+
+MEMBERS = 3
+QUICK_LOGINS = {"bcrypt-cost": 4}
+# The number in the alarm of `oarlock etcd freeze`.
+FREEZE_ALARM = 1000
+# A user who is removed after all earlier attempts, and must not come back with their files.
+GUEST = {"name": "guest", "password": "guest"}
+
+
+@dataclass(frozen=True)
+class Incident:
+    """Something that happens between two lines. Both functions take the procedure."""
+
+    strike: Callable[[Any], object]
+    # Runs before the first line.
+    prepare: Callable[[Any], object] = lambda _procedure: None
+
+
+def lose_majority(cluster: Cluster) -> None:
+    """Leaves only the last member, which was down so far, and is behind."""
+    cluster.kill()
+    cluster.members[-1].start()
+
+
+class Procedure(abc.ABC):
+    """One run of a move, from a `source` that takes writes to a `target`."""
+
+    PAGE: ClassVar[str]
+    HEADINGS: ClassVar[Sequence[str]]
+    # Steps that the page has in its text, before its blocks.
+    FIRST_LINES: ClassVar[Sequence[TypedLine]] = ()
+    # Results of rehearsals, beside those of the page's own lines.
+    LEFTOVERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {}
+    INCIDENTS: ClassVar[Mapping[str, Incident]] = {}
+
+    def __init__(self, resources: contextlib.ExitStack, programs: Path, version: str) -> None:
+        self.folder = Path(resources.enter_context(tempfile.TemporaryDirectory(prefix="oarlock-slips-")))
+        self.oarlock = resources.enter_context(Oarlock(programs, self.folder / "oarlock", MEMBERS, flags=QUICK_LOGINS))
+        self.is_routed = False
+        self.source, self.target = self.make_servers(resources, version)
+
+        self.desk = Desk(resources, self.folder, programs)
+        self._install_oarlock()
+        self.set_up()
+
+        # The source's client ignores the balancer, so that only the commands stand between it and a lost write.
+        self.source_writer = SideWriter("source", self.source, lambda: True)
+        self.target_writer = SideWriter("target", self.target, lambda: self.is_routed)
+        for writer in (self.source_writer, self.target_writer):
+            writer.start()
+            resources.callback(writer.stop)
+
+    @abc.abstractmethod
+    def make_servers(self, resources: contextlib.ExitStack, version: str) -> tuple[StoreClient, StoreClient]:
+        """Prepares the other cluster, and returns the clients of the source and the target."""
+
+    @abc.abstractmethod
+    def set_up(self) -> None:
+        """Starts the source, and provides the reader's scripts."""
+
+    @abc.abstractmethod
+    def give_up(self) -> None:
+        """Ends an unfinished attempt as the manual says, and leaves its files."""
+
+    @abc.abstractmethod
+    def revive_source(self) -> None:
+        """Makes the source readable."""
+
+    def revoke_a_right(self) -> None:
+        """Takes away a right that earlier attempts have copied. ZooKeeper has no users."""
+
+    def check_rights(self) -> None:
+        """Asserts that the target does not grant the revoked right."""
+
+    def announce_success(self) -> None:
+        """Does what the page's text says after its last line."""
+
+    def _install_oarlock(self) -> None:
+        machines = self.folder / "machines"
+        for number, member in enumerate(self.oarlock.members, 1):
+            settings = machines / f"{number}/etc/oarlock/oarlockd.toml"
+            settings.parent.mkdir(parents=True)
+            (machines / f"{number}/var/lib/oarlock").mkdir(parents=True)
+            settings.write_text(f'data-dir = "{member.data}"\ninitial-cluster-token = "new"\n')
+
+        def systemctl(verb: str, *arguments: str) -> None:
+            member = self.oarlock.members[int(arguments[-1]) - 1]
+            if verb in ("stop", "disable"):
+                self.oarlock.kill(member)
+            elif not is_running(member):
+                member.data = Path(tomllib.loads((machines / arguments[-1] / "etc/oarlock/oarlockd.toml").read_text())["data-dir"])
+                member.start()
+
+        self.desk.provide("systemctl", systemctl)
+        self.desk.environment |= {"SLIPS_MACHINES": str(machines), "OARLOCK_ENDPOINTS": self.oarlock.endpoints}
+        (self.desk.folder / "prod").mkdir()
+        (self.desk.folder / "prod/initial-cluster.txt").write_text(str(self.oarlock.members[0].default_flags()["initial-cluster"]))
+
+
+class EtcdProcedure(Procedure):
+    PAGE = "docs/from-etcd.md"
+
+    def add_etcd(self, resources: contextlib.ExitStack, version: str) -> None:
+        self.etcd = resources.enter_context(Etcd(version, self.folder / "etcd", MEMBERS, flags=QUICK_LOGINS))
+
+    def start_source(self, source: Cluster, target: Cluster, target_name: str) -> None:
+        self._source_cluster = source
+        self._target_cluster = target
+        source.start()
+        JsonClient(source).call("auth/user/add", **GUEST)
+        enable_auth(source)
+        target.user = ROOT
+
+        name, _, password = ROOT.partition(":")
+        self.desk.environment |= {"OARLOCK_USER": name, "OARLOCK_PASSWORD": password}
+        self.desk.environment["PATH"] += f":{self.etcd.programs}"
+        self.desk.prelude += f"etcd=({shlex.join(self.etcd.source_flags())})\n"
+        self.desk.provide("route", lambda side: setattr(self, "is_routed", side == target_name))
+
+    def revive_source(self) -> None:
+        self._source_cluster.start()
+
+    def revoke_a_right(self) -> None:
+        JsonClient(self._source_cluster).call("auth/user/delete", name=GUEST["name"])
+
+    def check_rights(self) -> None:
+        users = JsonClient(self._target_cluster).call("auth/user/list")["users"]
+        assert GUEST["name"] not in users, "a removed user is back"
+
+        with contextlib.suppress(RequestFailed):
+            JsonClient(self._target_cluster, "app:secret").put(b"/secret")
+            raise AssertionError("the user app can write outside of its prefix")
+
+
+class MoveFromEtcd(EtcdProcedure):
+    HEADINGS = ("Follow etcd", "Switch over")
+
+    def make_servers(self, resources: contextlib.ExitStack, version: str) -> tuple[StoreClient, StoreClient]:
+        self.add_etcd(resources, version)
+        return KeyClient(self.etcd), KeyClient(self.oarlock)
+
+    def set_up(self) -> None:
+        self.start_source(self.etcd, self.oarlock, "oarlock")
+        self.desk.provide("stop-etcd", self.etcd.kill)
+        # A balancer that only checks health sends clients to a cluster with etcd's data as soon as it accepts them.
+        self.is_routed = True
+
+    def give_up(self) -> None:
+        self.desk.close_terminals()
+
+    def import_snapshot(self) -> None:
+        self.etcd.save(self.desk.folder / "etcd.db")
+        self.desk.succeed("oarlock etcd import etcd.db --to moved.oar")
+
+    def restore_import(self) -> None:
+        """Leaves the data directories of a move with downtime, whose cluster takes writes. Only `route` keeps clients away."""
+        self.is_routed = False
+        self.import_snapshot()
+        self.desk.succeed("""for m in 1 2 3; do
+            ssh root@10.0.0.$m "oarlock snapshot restore moved.oar --continue --data-dir /var/lib/oarlock/moved --name n$m \
+              --initial-cluster $(cat prod/initial-cluster.txt) &&
+              sed -i '/^data-dir/s|=.*|= \\"/var/lib/oarlock/moved\\"|' /etc/oarlock/oarlockd.toml" || exit
+            done; rm moved.oar""")
+
+    LEFTOVERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {
+        "an import": import_snapshot,
+        "an empty file": lambda move: (move.desk.folder / "moved.oar").touch(),
+        "the data directories of an import": restore_import,
+    }
+    INCIDENTS: ClassVar[Mapping[str, Incident]] = {
+        "a member of etcd is down": Incident(lambda move: move.etcd.kill(move.etcd.members[0])),
+        "a member of Oarlock is down": Incident(lambda move: move.oarlock.kill(move.oarlock.members[0])),
+        "only a member of etcd that is behind runs": Incident(
+            lambda move: lose_majority(move.etcd), prepare=lambda move: move.etcd.kill(move.etcd.members[-1])
+        ),
+    }
+
+
+def disarm(oarlock: Oarlock) -> None:
+    """Sends what `etcdctl alarm disarm` sends."""
+    with contextlib.suppress(RequestFailed):
+        JsonClient(oarlock).call("maintenance/alarm", action="DEACTIVATE", memberID=FREEZE_ALARM, alarm="CORRUPT")
+
+
+WAY_BACK_INCIDENTS = {
+    "somebody disarms the alarm": Incident(lambda move: disarm(move.oarlock)),
+    "somebody ends the freeze": Incident(lambda move: move.oarlock.pids and move.desk.run("oarlock etcd freeze --oarlock --undo")),
+    "a member of Oarlock is down": Incident(lambda move: move.oarlock.kill(move.oarlock.members[0])),
+    "only a member of Oarlock that is behind runs": Incident(
+        lambda move: lose_majority(move.oarlock), prepare=lambda move: move.oarlock.kill(move.oarlock.members[-1])
+    ),
+}
+
+
+class BackToEtcd(EtcdProcedure):
+    HEADINGS = ("Go back",)
+
+    def make_servers(self, resources: contextlib.ExitStack, version: str) -> tuple[StoreClient, StoreClient]:
+        self.add_etcd(resources, version)
+        return KeyClient(self.oarlock), KeyClient(self.etcd)
+
+    def set_up(self) -> None:
+        self.start_source(self.oarlock, self.etcd, "etcd")
+        self.desk.provide("start-etcd", self.start_etcd)
+
+        # etcd cannot hold these, and they must not count as differences.
+        self.desk.succeed("oarlock auth grant app readwrite /jobs/ --prefix --kind lock && oarlock auth grant-role app backup")
+        holder = self.desk.start("oarlock ephemeral /holder me --ttl 5m -- sh -c 'echo held; exec sleep 3600'")
+        holder.wait(unless=lambda: "held" in holder.output)
+        assert holder.code is None, holder.output
+
+    def start_etcd(self, export: str) -> None:
+        """Starts every member, even one whose restore has failed, as a careless script does."""
+        failures = []
+        for member in self.etcd.members:
+            try:
+                restore_member(self.etcd.restore_tool, member, self.desk.folder / export)
+            except ServerError as error:
+                failures.append(error)
+        self.etcd.start()
+        if failures:
+            raise failures[0]
+
+    def give_up(self) -> None:
+        self.etcd.kill()
+        self.oarlock.start()
+        self.desk.succeed("oarlock etcd freeze --oarlock --undo")
+
+    def rehearse(self) -> None:
+        self.desk.succeed("oarlock snapshot save back.oar && oarlock etcd export back.oar --to back.db --drop-unsupported")
+
+    def rehearse_on_one_machine(self) -> None:
+        self.rehearse()
+        restore_member(self.etcd.restore_tool, self.etcd.members[-1], self.desk.folder / "back.db")
+        self.desk.succeed("rm back.oar back.db")
+
+    LEFTOVERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {
+        "the files of a rehearsal": rehearse,
+        "the data directory of one member": rehearse_on_one_machine,
+    }
+    INCIDENTS: ClassVar[Mapping[str, Incident]] = {
+        **WAY_BACK_INCIDENTS,
+        "a member of etcd is down": Incident(lambda move: move.etcd.kill(move.etcd.members[0])),
+    }
+
+
+class ZooKeeperProcedure(Procedure):
+    PAGE = "docs/from-zookeeper.md"
+
+    def add_zookeeper(self, resources: contextlib.ExitStack) -> tuple[StoreClient, StoreClient]:
+        """Returns the clients of ZooKeeper and of Oarlock."""
+        self.zookeeper = Ensemble("zookeeper", size=MEMBERS)
+        resources.push(self.zookeeper)
+
+        self._own_addresses = [f"{HOST}:{reserve_port(resources)}" for _ in self.oarlock.members]
+        for member, address in zip(self.oarlock.members, self._own_addresses, strict=True):
+            member.flags = {**member.flags, "zookeeper-listen": address}
+        return ZnodeClient(self.zookeeper.connect_string.split(",")), ZnodeClient(self._own_addresses)
+
+    def name_servers(self) -> None:
+        self.desk.environment["SLIPS_ZOOKEEPER"] = str(self.zookeeper.folder)
+        self.desk.addresses = {f"zk{number}:2181": server.address for number, server in self.zookeeper.members.items()}
+        self.desk.addresses["n1:2181"] = self._own_addresses[0]
+
+    def start_zookeeper(self) -> None:
+        for number in self.zookeeper.members:
+            self.zookeeper.start(number)
+        self.zookeeper.wait()
+
+    def stop_zookeeper(self) -> None:
+        for number in self.zookeeper.members:
+            self.zookeeper.kill(number)
+
+    def announce_success(self) -> None:
+        self.is_routed = True
+
+
+class MoveFromZooKeeper(ZooKeeperProcedure):
+    HEADINGS = ("Move the data",)
+    FIRST_LINES = (TypedLine("./stop-zookeeper"),)
+
+    def make_servers(self, resources: contextlib.ExitStack, version: str) -> tuple[StoreClient, StoreClient]:
+        return self.add_zookeeper(resources)
+
+    def set_up(self) -> None:
+        self.name_servers()
+        self.start_zookeeper()
+        self.desk.provide("stop-zookeeper", self.stop_zookeeper)
+        # The real script needs systemd. The checks of the packages try it with slips of its own.
+        self.desk.provide("prod/restore.sh", self.restore_oarlock)
+
+    def restore_oarlock(self, backup: str) -> None:
+        self.oarlock.kill()
+        for member in self.oarlock.members:
+            shutil.rmtree(member.data, ignore_errors=True)
+        self.oarlock.restore(self.desk.folder / backup)
+        self.oarlock.start()
+
+    def give_up(self) -> None:
+        self.start_zookeeper()
+
+    def revive_source(self) -> None:
+        self.start_zookeeper()
+
+    INCIDENTS: ClassVar[Mapping[str, Incident]] = {
+        "a supervisor starts ZooKeeper": Incident(ZooKeeperProcedure.start_zookeeper),
+        "a server that is behind starts": Incident(
+            lambda move: move.zookeeper.start(MEMBERS), prepare=lambda move: move.zookeeper.kill(MEMBERS)
+        ),
+    }
+
+
+class BackToZooKeeper(ZooKeeperProcedure):
+    HEADINGS = ("Go back to ZooKeeper",)
+
+    def make_servers(self, resources: contextlib.ExitStack, version: str) -> tuple[StoreClient, StoreClient]:
+        of_zookeeper, of_oarlock = self.add_zookeeper(resources)
+        return of_oarlock, of_zookeeper
+
+    def set_up(self) -> None:
+        self.name_servers()
+        self.oarlock.start()
+        self.desk.provide("start-zookeeper", self.start_from_export)
+
+    def copy_export(self, export: str, number: int) -> None:
+        """Gives a server the export. Like a careless script, it leaves old data in place."""
+        data = self.zookeeper.folder / f"n{number}/version-2"
+        if not data.exists():
+            shutil.copytree(self.desk.folder / export / "version-2", data)
+
+    def start_from_export(self, export: str) -> None:
+        for number in self.zookeeper.members:
+            self.copy_export(export, number)
+        self.start_zookeeper()
+
+    def give_up(self) -> None:
+        self.stop_zookeeper()
+        self.revive_source()
+
+    def revive_source(self) -> None:
+        # A frozen Oarlock takes no clients of ZooKeeper.
+        self.oarlock.start()
+        self.desk.succeed("oarlock zookeeper freeze --undo")
+
+    def rehearse(self) -> None:
+        self.desk.succeed("oarlock snapshot save final.oar && oarlock zookeeper export final.oar --to back --drop-unsupported")
+
+    def rehearse_on_one_machine(self) -> None:
+        self.rehearse()
+        self.copy_export("back", MEMBERS)
+        self.desk.succeed("rm -r final.oar back")
+
+    LEFTOVERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {
+        "the files of a rehearsal": rehearse,
+        "the data directory of one server": rehearse_on_one_machine,
+    }
+    INCIDENTS: ClassVar[Mapping[str, Incident]] = {
+        **WAY_BACK_INCIDENTS,
+        "a server of ZooKeeper is down": Incident(lambda move: move.zookeeper.kill(1)),
+    }

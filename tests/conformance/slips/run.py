@@ -1,0 +1,240 @@
+#!/usr/bin/env python3
+"""Types the manual's moves from etcd and ZooKeeper, and both ways back, under writes and with one slip each.
+
+The operator types every line, also after an error. If the last line succeeds, the target must have all that the source has
+acknowledged, only the target may take writes, and no revoked right may be back. Otherwise its error must name a command that
+goes on. The source keeps its data in either case.
+"""
+
+import argparse
+import contextlib
+import functools
+import random
+import re
+import sys
+import time
+import traceback
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Literal
+
+CONFORMANCE = Path(__file__).resolve().parents[1]
+sys.path[:0] = [str(CONFORMANCE), str(CONFORMANCE / "zookeeper"), str(CONFORMANCE.parent / "cluster")]
+
+from from_etcd.servers import CHECKOUT, exit_on_signals
+from members import wait_until
+
+from slips.clients import CLIENT_ERRORS, SideWriter, StoreClient
+from slips.desk import TypedCommand
+from slips.manual import TypedLine, read_lines
+from slips.procedures import MEMBERS, BackToEtcd, BackToZooKeeper, Incident, MoveFromEtcd, MoveFromZooKeeper, Procedure
+
+# Each procedure with the versions of its other side.
+PROCEDURES: dict[str, tuple[type[Procedure], Sequence[str]]] = {
+    "from-etcd": (MoveFromEtcd, ("3.4", "3.7")),
+    "back-to-etcd": (BackToEtcd, ("3.4", "3.7")),
+    "from-zookeeper": (MoveFromZooKeeper, ("3.9",)),
+    "back-to-zookeeper": (BackToZooKeeper, ("3.9",)),
+}
+NAMED_COMMAND = re.compile(r"(`|: )(oarlock|etcdctl|etcdutl) \w")
+# The manual's reader waits for the first of these messages before the next section. The others say that it will not come.
+FOLLOW_MESSAGES = re.compile("caught up|still waiting|trying again")
+WAITS_FOR_FOLLOW = "waiting until `oarlock etcd follow`"
+
+Mistake = Literal["skipped", "repeated", "killed"]
+MISTAKES: Sequence[Mistake] = ("skipped", "repeated", "killed")
+
+
+@dataclass(frozen=True)
+class Slip:
+    name: str
+    # Runs before the procedure, and takes its operator.
+    earlier: Callable[["Operator"], object] | None = None
+    # Index of the line that has the mistake, or before which the incident happens.
+    line: int | None = None
+    mistake: Mistake | None = None
+    incident: Incident | None = None
+
+
+NO_SLIP = Slip("no slip")
+
+
+def generate_slips(kind: type[Procedure], count: int) -> Iterator[Slip]:
+    """Yields the slips of a procedure with `count` lines."""
+    yield NO_SLIP
+    for name, leave in kind.LEFTOVERS.items():
+        yield Slip(f"left: {name}", earlier=functools.partial(Operator.leave, leave=leave))
+
+    for index in range(count):
+        # An attempt that has typed the last line, or skipped it, does not claim anything.
+        is_last = index == count - 1
+        if not is_last:
+            yield Slip(f"left: an attempt up to line {index + 1}", earlier=functools.partial(Operator.attempt, count=index + 1))
+        for mistake in MISTAKES:
+            if not (is_last and mistake == "skipped"):
+                yield Slip(f"line {index + 1} is {mistake}", line=index, mistake=mistake)
+        for name, incident in kind.INCIDENTS.items():
+            yield Slip(f"before line {index + 1}, {name}", line=index, incident=incident)
+
+
+class Operator:
+    """Types the lines of a procedure."""
+
+    def __init__(self, procedure: Procedure, lines: Sequence[TypedLine], generator: random.Random) -> None:
+        self._procedure = procedure
+        self._lines = lines
+        self._generator = generator
+        self._background: list[TypedCommand] = []
+
+    def leave(self, leave: Callable[[Any], object]) -> None:
+        leave(self._procedure)
+
+    def attempt(self, count: int) -> None:
+        """Types the first lines, and gives up."""
+        self.type_lines(NO_SLIP, count)
+        for command in self._background:
+            command.wait(unless=functools.partial(prints, command, re.compile("waiting for Oarlock"), 0))
+        self._procedure.give_up()
+
+    def type_lines(self, slip: Slip, count: int) -> TypedCommand:
+        """Returns the command of the last line."""
+        commands = []
+        for index, line in enumerate(self._lines[:count]):
+            if index > 0 and line.heading != self._lines[index - 1].heading:
+                self._read_other_terminal()
+            if index == slip.line and slip.incident:
+                slip.incident.strike(self._procedure)
+                # The clients get the chance to exploit it.
+                self._procedure.source_writer.gets_through(MEMBERS)
+
+            mistake = slip.mistake if index == slip.line else None
+            if mistake == "killed":
+                self._kill(line)
+            if mistake == "repeated":
+                self._type(line)
+            # Only the last line is typed again after a kill, because nothing else would say how the move has ended.
+            if mistake in (None, "repeated") or index == count - 1:
+                commands.append(self._type(line))
+        return commands[-1]
+
+    def _type(self, line: TypedLine) -> TypedCommand:
+        command = self._procedure.desk.start(line.text)
+        if line.is_background:
+            self._background.append(command)
+        else:
+            command.wait(unless=lambda: WAITS_FOR_FOLLOW in command.output and self._is_follow_in_vain())
+            command.kill()
+        return command
+
+    def _kill(self, line: TypedLine) -> None:
+        printed_lines = self._generator.randrange(1, 9)
+        command = self._procedure.desk.start(line.text)
+        command.wait(unless=lambda: command.output.count("\n") >= printed_lines)
+        command.kill()
+
+    def _is_follow_in_vain(self) -> bool:
+        has_file = any(self._procedure.desk.folder.glob("*.oar"))
+        return not has_file and all(command.code is not None for command in self._background)
+
+    def _read_other_terminal(self) -> None:
+        for command in self._background:
+            start = 0 if "caught up" in command.output else len(command.output)
+            command.wait(unless=functools.partial(prints, command, FOLLOW_MESSAGES, start))
+
+
+def prints(command: TypedCommand, pattern: re.Pattern[str], start: int) -> bool:
+    return pattern.search(command.output, start) is not None
+
+
+def check_has_writes(side: str, client: StoreClient, writers: Sequence[SideWriter]) -> None:
+    acknowledged = {write.name for writer in writers for write in writer.writes}
+    lost = acknowledged - wait_until(client.names, f"a read of the {side}", retry_on=CLIENT_ERRORS)
+    assert not lost, f"the {side} lacks {len(lost)} of {len(acknowledged)} acknowledged writes"
+
+
+def judge(procedure: Procedure, last: TypedCommand) -> str:
+    """Checks the result of a run, and returns it in a word."""
+    source = procedure.source_writer
+    target = procedure.target_writer
+    if last.code == 0:
+        procedure.announce_success()
+        assert procedure.is_routed, "the last line has succeeded, but the clients are not at the target"
+        assert not source.gets_through(MEMBERS), "the last line has succeeded, but the source takes writes"
+        target.wait_for_write()
+    else:
+        assert NAMED_COMMAND.search(last.output), "the last line has failed, and names no command that goes on"
+
+    source.stop()
+    target.stop()
+    if target.writes:
+        assert source.writes[-1].sent < target.writes[0].answered, "both sides have taken writes"
+        check_has_writes("target", procedure.target, [source, target])
+        procedure.check_rights()
+
+    procedure.revive_source()
+    check_has_writes("source", procedure.source, [source])
+    return "moved" if last.code == 0 else "refused"
+
+
+def run_slip(procedure: Procedure, lines: Sequence[TypedLine], slip: Slip, generator: random.Random) -> str:
+    operator = Operator(procedure, lines, generator)
+    procedure.source_writer.wait_for_write()
+    if slip.earlier:
+        slip.earlier(operator)
+        procedure.source_writer.wait_for_write()
+
+    procedure.revoke_a_right()
+    if slip.incident:
+        slip.incident.prepare(procedure)
+    procedure.source_writer.wait_for_write()
+
+    outcome = judge(procedure, operator.type_lines(slip, len(lines)))
+    assert outcome == "moved" or slip != NO_SLIP, "the procedure fails without a slip"
+    return outcome
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("programs", type=lambda text: Path(text).resolve(), help="the folder of oarlock and oarlockd")
+    parser.add_argument("--only", type=re.compile, default="", metavar="PATTERN", help="only runs whose title matches")
+    parser.add_argument("--manual", type=Path, default=CHECKOUT, metavar="DIR", help="the checkout whose pages are typed")
+    parser.add_argument("--seed", type=int, default=1, help="seed of the moments of kills")
+    parser.add_argument("--verbose", action="store_true", help="print the commands of every run")
+    return parser.parse_args()
+
+
+def main() -> None:
+    arguments = parse_arguments()
+    exit_on_signals()
+
+    print(f"seed {arguments.seed}", flush=True)
+    outcomes = []
+    for name, (kind, versions) in PROCEDURES.items():
+        printed = read_lines(arguments.manual / kind.PAGE, kind.HEADINGS)
+        lines = [*kind.FIRST_LINES, *(line for line in printed if not line.is_definition)]
+        for version, slip in ((version, slip) for version in versions for slip in generate_slips(kind, len(lines))):
+            title = f"{name} {version}, {slip.name}"
+            if not arguments.only.search(title):
+                continue
+
+            began = time.monotonic()
+            with contextlib.ExitStack() as resources:
+                procedure = kind(resources, arguments.programs, version)
+                procedure.desk.prelude += "".join(f"{line.text}\n" for line in printed if line.is_definition)
+                try:
+                    outcomes.append(run_slip(procedure, lines, slip, random.Random(f"{arguments.seed} {title}")))
+                except Exception:  # noqa: BLE001 - the other runs go on
+                    outcomes.append("FAILED")
+                    traceback.print_exc(file=sys.stdout, limit=-2)
+                if arguments.verbose or outcomes[-1] == "FAILED":
+                    print(procedure.desk.transcript())
+            print(f"{title}: {outcomes[-1]}, {time.monotonic() - began:.0f} s", flush=True)
+
+    print(", ".join(f"{outcomes.count(outcome)} {outcome}" for outcome in ("moved", "refused", "FAILED")))
+    if "FAILED" in outcomes or not outcomes:
+        sys.exit(1)
+
+
+if __name__ == "__main__":
+    main()
