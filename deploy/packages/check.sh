@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Uses the packages in the folder DIST as the manual says: deploy/packages/check.sh DIST [PART...]
 #
-# The parts are files in check/: debian, cluster, life, tarball, image, kubernetes, helm. They run in containers, on a
+# The parts are files in check/: debian, cluster, life, restore, tarball, image, kubernetes, helm. They run in containers, on a
 # network without a way out, and change nothing on this machine. This needs root, and deploy/setup.sh --check-packages.
 # The part `year` runs only by `make year`, which puts the files of check/year/prepare.sh into OARLOCK_CHECK_YEAR.
 # Debian is downloaded from this machine's own apt source. If OARLOCK_CHECK_DEBIAN names a folder, it is kept there.
@@ -22,12 +22,12 @@ fi
 [ -e "${1:-}/SHA256SUMS" ] ||
   { echo "usage: $0 DIST [PART...], where DIST is the folder of \`make packages\`" >&2; exit 2; }
 [ "$(id -u)" -eq 0 ] ||
-  exec sudo --preserve-env=OARLOCK_SERVERS,OARLOCK_REQUIRE,OARLOCK_CHECK_DEBIAN,OARLOCK_CHECK_SEED,OARLOCK_CHECK_YEAR "$0" "$@"
+  exec sudo --preserve-env=OARLOCK_{SERVERS,REQUIRE,CHECK_{DEBIAN,SEED,ONLY,YEAR}} "$0" "$@"
 dist=$(realpath "$1")
 shift
-all=(debian cluster life tarball image kubernetes helm)
+all=(debian cluster life restore tarball image kubernetes helm)
 [ $# -gt 0 ] || set -- "${all[@]}"
-time_limit=30m
+time_limit=1h
 [ -z "${OARLOCK_CHECK_YEAR:-}" ] || all=(year) time_limit=2h
 for part; do
   [[ " ${all[*]} " == *" $part "* ]] || { echo "there is no part $part; there are: ${all[*]}" >&2; exit 2; }

@@ -343,11 +343,13 @@ pub enum Verb {
     /// The directory gets an archive for each member, a settings file for each user, the script roles.sh, and ca.key,
     /// which you must keep secret and never copy to a member. Each run renews all certificates in it that expire within
     /// 30 days. `oarlock-setup` applies an archive on its machine; the script apply.sh does that over ssh.
+    /// The script restore.sh restores the cluster from a backup.
     ///
     /// With --member, it plans a new cluster, and connects to nothing. Your own settings file gets a context. If the
     /// file has no other cluster, oarlock then connects to this one, and no longer to 127.0.0.1.
     ///
     /// Without --member, it asks the running cluster for its members, and updates the endpoints of that context.
+    /// It also pins the cluster's lineage in the users' settings. From then on, the archives found no new cluster.
     Plan(ClusterPlanArgs),
     /// Hand leadership to another member.
     MoveLeader(MoveLeaderArgs),

@@ -8,13 +8,14 @@ use crate::output::{self, say};
 use crate::stop::StopSignal;
 use crate::text::shell_word;
 use oarlock_node::restore::{
-    self, RestoreError, RestoreOptions, SalvageError, SalvageOptions, SalvageReport, SnapshotSummary,
+    self, RestoreError, RestoreOptions, RestoredState, SalvageError, SalvageOptions, SalvageReport,
+    SnapshotSummary,
 };
 use oarlock_node::storage::stream::StreamError;
 use oarlock_state::LineageChoice;
 use oarlock_types::site::Timeline;
 use oarlock_types::{ClusterId, Revision};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
@@ -75,7 +76,11 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
     } else {
         let (summary, restored) =
             read(&file, &StopSignal::listen()?, |input| restore::restore(input, &plan))?;
-        print(common, &summary, &plan.data_dir, "restored the snapshot");
+        if common.is_json() {
+            output::print_json(&with_identity(summary_json(&summary, &plan.data_dir), &restored));
+        } else {
+            print(common, &summary, &plan.data_dir, "restored the snapshot");
+        }
         if restored.is_dated {
             eprintln!("the date of the start will raise that revision");
         }
@@ -271,11 +276,21 @@ impl<R: Read> Read for Interruptible<'_, R> {
     }
 }
 
+/// Adds the id and the lineage of the new cluster to the result of a restore, as `oarlock status` writes them.
+pub(super) fn with_identity(mut result: Value, restored: &RestoredState) -> Value {
+    result["cluster_id"] = json!(format!("{:x}", restored.cluster_id));
+    result["lineage"] = json!(restored.lineage.map(|lineage| lineage.to_string()));
+    result
+}
+
+fn summary_json(SnapshotSummary { revision, index, bytes }: &SnapshotSummary, place: &Path) -> Value {
+    json!({ "path": place.display().to_string(), "revision": revision, "index": index, "bytes": bytes })
+}
+
 fn print(common: &CommonArgs, summary: &SnapshotSummary, place: &Path, outcome: &str) {
     let SnapshotSummary { revision, index, bytes } = summary;
     if common.is_json() {
-        let place = place.display().to_string();
-        output::print_json(&json!({ "path": place, "revision": revision, "index": index, "bytes": bytes }));
+        output::print_json(&summary_json(summary, place));
     } else {
         say!(
             "{}: {outcome}; revision {revision}, index {index}, {}",

@@ -8,6 +8,8 @@ set -E
 # The caller's settings must not lead to one of the caller's clusters.
 # shellcheck disable=SC2034 # for the parts
 servers=$OARLOCK_SERVERS require=${OARLOCK_REQUIRE:-} seed=${OARLOCK_CHECK_SEED:-$RANDOM} year_files=${OARLOCK_CHECK_YEAR:-}
+# shellcheck disable=SC2034 # for restore.sh
+only=${OARLOCK_CHECK_ONLY:-.}
 unset "${!OARLOCK_@}" "${!ETCD@}" KUBECONFIG
 export HOME=$work LC_ALL=C.UTF-8
 

@@ -103,6 +103,34 @@ fn a_planned_member_serves_its_users_and_nobody_else() {
 /// With `--member`, the plan connects to nothing.
 const OFFLINE_PLAN: &str = "plan prod --member n1=10.0.0.1 --user me";
 
+#[test]
+fn a_plan_whose_cluster_has_run_pins_it_and_founds_no_other() {
+    let lineage = "0123456789abcdef".repeat(2);
+    let pin = format!("lineage = \"{lineage}\"\n");
+    // Each file is a sign that the cluster has run.
+    for (file, text, is_pinned) in [
+        ("lineage.txt", lineage.clone(), true),
+        ("user-app.toml", format!("{pin}token-file = 'mine'\n"), true),
+        ("user-root.password", "secret".to_owned(), false),
+    ] {
+        let home = tempfile::tempdir().expect("made");
+        let home = home.path();
+        let settings =
+            |user| fs::read_to_string(home.join(format!("prod/user-{user}.toml"))).expect("written");
+        let founds = || !tar(home, &["-xOf", "prod/n1.tar"]).contains("initial-cluster-state = \"existing\"");
+        succeeds(home, &format!("{OFFLINE_PLAN} --user app"));
+        assert!(founds());
+
+        fs::write(home.join("prod").join(file), &text).expect("written");
+        assert!(succeeds(home, OFFLINE_PLAN).contains("restore.sh") && !founds(), "{file}");
+        succeeds(home, "certs make prod --user later");
+        for user in ["me", "app", "later"] {
+            assert_eq!(settings(user).contains(&pin), is_pinned, "{file}: {}", settings(user));
+        }
+        assert_eq!(settings("app").contains("mine"), text.contains("mine"));
+    }
+}
+
 fn days_left(home: &Path, file: &str) -> i64 {
     let shown: serde_json::Value =
         serde_json::from_str(&succeeds(home, &format!("certs show prod/{file} --output json")))
@@ -121,6 +149,7 @@ fn a_plan_renews_every_certificate_in_its_folder_except_revoked_ones() {
 
     let printed = succeeds(home, &format!("{OFFLINE_PLAN} --revoke gone"));
     assert!(printed.contains("new certificates: n1, me, app, n4\nrevoked: gone "), "{printed}");
+    assert!(printed.contains("oarlock auth remove"), "{printed}");
     for file in ["member-n1.crt", "member-n4.crt", "user-me.crt", "user-app.crt"] {
         assert!(days_left(home, file) > 360, "{file}");
     }

@@ -157,6 +157,19 @@ fn check_restore(installation: &mut Installation) {
     installation.wait_for(history, |changes| changes.contains(" 200 "));
     // The archive ends before this change.
     installation.succeeds("ssh root@10.0.0.9 systemctl stop oarlock-archive; oarlock delete --prefix /app/");
+    let refused = installation.run("sh prod/restore.sh root@10.0.0.9");
+    assert!(refused.code == Some(1) && refused.printed.contains("add: --replace-cluster "), "{refused:?}");
+
+    // The members are lost, and the plan must not found an empty cluster in their place.
+    installation.succeeds(
+        "for m in 1 2 3; do ssh root@10.0.0.$m 'systemctl stop oarlock; rm -r /etc/oarlock/* /var/lib/oarlock/*'; done",
+    );
+    let refused = installation.run("sh prod/apply.sh");
+    assert_eq!(
+        refused.printed.matches("has no data, and its cluster has run before").count(),
+        3,
+        "{refused:?}"
+    );
     installation.follow_page(RECOVERY_PAGE, "Restore the cluster");
     let read = "oarlock --config-file prod/user-app.toml get /app/limit";
     assert_eq!(installation.succeeds(read), "200\n");
@@ -205,6 +218,42 @@ fn turning_authentication_on_warns_of_those_who_are_locked_out() {
         "{printed}"
     );
     assert!(printed.contains("cannot restart n1, n3. "), "{printed}");
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn the_script_for_roles_widens_no_role_or_user_of_somebody_else() {
+    let scratch = scratch();
+    let Some(mut installation) = Installation::start_cluster(scratch.path()) else { return };
+    let rights = "oarlock auth users; oarlock auth roles";
+    let planned = installation.succeeds(rights);
+
+    // An interrupted run leaves a role without holders, or a user without roles.
+    installation.succeeds(
+        "oarlock auth disable; oarlock auth remove-role agent; oarlock auth add-role agent; oarlock auth revoke-role n1 member
+        sh prod/roles.sh; oarlock auth grant-role agent agent",
+    );
+    assert_eq!(installation.succeeds(rights), planned);
+
+    installation.succeeds(
+        "oarlock auth remove-role on-call; oarlock auth add-role on-call; oarlock auth grant on-call read /status/ --prefix
+        oarlock auth revoke application /app/ --prefix; oarlock auth grant application read /app/ --prefix
+        oarlock auth revoke-role me root; oarlock auth grant-role me on-call",
+    );
+    let imported = installation.succeeds(rights);
+    let refused = installation.run("sh prod/roles.sh");
+    let named = "\nthe role application\nthe role on-call\nthe user me\n";
+    assert!(refused.code == Some(1) && refused.printed.contains(named), "{refused:?}");
+    installation.succeeds("sh prod/roles.sh --keep");
+    assert_eq!(installation.succeeds(rights), imported);
+    installation.succeeds("sh prod/roles.sh --extend; sh prod/roles.sh");
+    assert_ne!(installation.succeeds(rights), imported);
+
+    // The plan adopts no other cluster at its addresses.
+    let other = "0".repeat(32);
+    let printed = installation.succeeds(&format!("echo {other} >prod/lineage.txt; oarlock plan prod 2>&1"));
+    assert!(printed.contains("another cluster answers"), "{printed}");
+    installation.succeeds(&format!("grep {other} prod/user-app.toml"));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use super::report::point_json;
 use super::{explain, open, shown};
 use crate::args::CommonArgs;
+use crate::commands::snapshot_files::with_identity;
 use crate::error::CommandError;
 use crate::moment::Moment;
 use crate::output::{self, say};
@@ -41,9 +42,8 @@ pub fn restore(
     let path = options.data_dir.display();
     if common.is_json() {
         let path = path.to_string();
-        output::print_json(
-            &json!({ "path": path, "revision": revision, "restored": point_json(last_write) }),
-        );
+        let result = json!({ "path": path, "revision": revision, "restored": point_json(last_write) });
+        output::print_json(&with_identity(result, &restored));
     } else {
         let asked = at.map_or_else(|| target.to_string(), |at| format!("the state at {at}"));
         say!("{path}: restored {asked}; its last write was at {}", shown(last_write, at));

@@ -44,6 +44,12 @@ pub fn apply_script(cluster: &PlannedCluster, invitations: &Invitations) -> Stri
     include_str!("apply.sh").replacen("MEMBERS", &lines.join("\n"), 1)
 }
 
+/// Returns the text of the script that restores the cluster.
+pub fn restore_script(cluster: &PlannedCluster, administrator: &str) -> String {
+    let members = cluster.members.iter().map(|member| format!("{}={}", member.name, member.host));
+    users::fill_script(include_str!("restore.sh"), members, administrator)
+}
+
 /// Prints the way to authentication, the console and metrics. `flags` choose the cluster.
 pub fn print_later_steps(directory: &Path, cluster: &PlannedCluster, user: &str, flags: &str) {
     let script = certs::shell_path(&directory.join(users::ROLES_FILE));
@@ -52,6 +58,9 @@ pub fn print_later_steps(directory: &Path, cluster: &PlannedCluster, user: &str,
         "\nAdd the usual roles, and the users {users} and one for each member. Then turn authentication on:"
     );
     say!("  sh {script}\n  oarlock{flags} auth enable");
+    say!("Then keep members that lose their data from founding an empty cluster:");
+    let apply = certs::shell_path(&directory.join(super::APPLY_FILE));
+    say!("  oarlock plan {} && sh {apply}", certs::shell_path(directory));
     say!("\nThe console is at {}/console/", cluster.endpoints()[0]);
     say!("{}", certs::browser_advice(directory, user));
     say!("\nPrometheus can scrape {}.", cluster.metrics_targets().join(", "));
@@ -68,6 +77,9 @@ pub fn print_certificates(changes: &CertificateChanges) {
         say!(
             "revoked: {} (in effect where the plan is applied; --user NAME issues a new certificate)",
             changes.revoked.join(", ")
+        );
+        say!(
+            "A revoked user can still log in with a password. To prevent that, run: oarlock auth remove NAME"
         );
     }
 }

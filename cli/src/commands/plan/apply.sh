@@ -1,15 +1,25 @@
 #!/bin/sh
 # Applies this folder's plan: copies each member's archive to its machine, and runs oarlock-setup there.
+# With --force, members restart even if the cluster cannot give them their turn, for example without a leader.
 # You can run it again. To change it, make a copy in this folder, because `oarlock plan` overwrites it.
 set -u
 cd "$(dirname "$0")" || exit
 failed=
+force=${1:-}
+case $#:$force in
+  0: | 1:--force) ;;
+  *) echo "usage: $0 [--force]" >&2; exit 2 ;;
+esac
 
 # A machine that is down must not keep the others from getting their certificates.
 apply() { # name, host for scp, host for ssh
   echo "== $1"
+  if [ -e lineage.txt ] && ! tar -xOf "./$1.tar" oarlockd.toml | grep -q '^initial-cluster-state'; then
+    echo "$1.tar is from before the cluster's first start, and could found an empty one. Run oarlock plan first." >&2
+    exit 1
+  fi
   # shellcheck disable=SC2029 # the name is filled in here
-  scp "./$1.tar" "root@$2:" && ssh "root@$3" "oarlock-setup $1.tar && rm $1.tar" || failed="$failed $1"
+  scp "./$1.tar" "root@$2:" && ssh "root@$3" "oarlock-setup $force $1.tar && rm $1.tar" || failed="$failed $1"
 }
 
 # A new machine cannot tell that its archive is from an old copy of this folder, so the other members are asked first.

@@ -7,6 +7,7 @@
 mod advice;
 mod archive;
 mod certificates;
+mod lineage;
 mod members;
 mod running;
 mod settings;
@@ -38,6 +39,8 @@ use user_context::{NewContext, SavedContext};
 const MEMBERS_FILE: &str = "initial-cluster.txt";
 /// Script in the plan's folder that applies the archives.
 const APPLY_FILE: &str = "apply.sh";
+/// Script in the plan's folder that restores the cluster.
+const RESTORE_FILE: &str = "restore.sh";
 
 /// The desired state from which a plan's files are written.
 struct Plan {
@@ -110,6 +113,14 @@ fn found(
         say!("{path} {} the context {}", if is_new { "now has" } else { "already has" }, context.name);
     }
     say!("Keep {} secret, and do not copy it to the members.", directory.join("ca.key").display());
+    if lineage::has_cluster_run(directory)? {
+        let script = certs::shell_path(&directory.join(RESTORE_FILE));
+        say!(
+            "This cluster has run before, so the archives found no new one. To restore it, see: sh {script} --help"
+        );
+        advice::print_user_steps(directory, &changes, !is_repeated);
+        return Ok(());
+    }
     advice::print_first_steps(&plan.cluster, &archives);
     let mut flags = String::new();
     if common.settings.has_file_flag() {
@@ -202,7 +213,14 @@ async fn change_cluster(
         running.check_stage(directory, &joined, stage).await?;
     }
 
-    let changed = match running.membership(before).await {
+    let found = async {
+        let found = running.membership(before).await?;
+        if let Some(running) = running.lineage(before).await {
+            lineage::confirm(directory, &running)?;
+        }
+        Ok(found)
+    };
+    let changed = match found.await {
         Ok(found) => {
             let (cluster, invitations) = running.change(before, &found, &args.members_change).await?;
             if let Err(error) = running.add_member_users(&cluster).await {
@@ -213,6 +231,12 @@ async fn change_cluster(
         // Expired certificates may be the very reason why the cluster does not answer.
         Err(error) if args.members_change.is_empty() => {
             eprintln!("warning: the plan keeps its members, because the cluster did not list them: {error}");
+            if !lineage::has_cluster_run(directory)? {
+                eprintln!(
+                    "warning: the plan has never seen its cluster, so on empty machines its archives found a new one. \
+                     If the cluster has lost its data, use {RESTORE_FILE} instead of {APPLY_FILE}"
+                );
+            }
             (before.clone(), Invitations::new())
         }
         Err(error) => return Err(error),
@@ -242,9 +266,9 @@ fn recorded_members(directory: &Path) -> Result<Option<String>, CommandError> {
 fn check_same_members(directory: &Path, cluster: &PlannedCluster) -> Result<bool, CommandError> {
     match recorded_members(directory)? {
         Some(before) if before != cluster.initial_cluster() => Err(CommandError::Usage(format!(
-            "{} was planned with other members: {before}. If that cluster was never started, delete {} and try \
-             again. For a running cluster, leave out --member: the plan follows its members, and --add, --replace \
-             and --remove change them",
+            "{} was planned with other members: {before}. If that cluster was never started, or you restore it at \
+             other addresses, delete {} and try again. For a running cluster, leave out --member: the plan follows \
+             its members, and --add, --replace and --remove change them",
             directory.display(),
             directory.join(MEMBERS_FILE).display()
         ))),
@@ -271,7 +295,15 @@ impl Plan {
             &self.directory.join(APPLY_FILE),
             advice::apply_script(&self.cluster, &self.invitations),
         )?;
+        write_private(
+            &self.directory.join(RESTORE_FILE),
+            advice::restore_script(&self.cluster, &self.administrator),
+        )?;
         self.settings.save(&self.directory)?;
+        // The operator may have pinned the lineage in a user's settings only.
+        if let Some(lineage) = lineage::recorded(&self.directory)? {
+            lineage::record(&self.directory, &lineage)?;
+        }
         users::write_user_settings(&self.directory, &changes.users)?;
         users::write_roles(&self.directory, &self.cluster, &self.administrator)?;
         if self.cluster.members.len().is_multiple_of(2) {
@@ -290,6 +322,9 @@ impl Plan {
         let mut settings = self.settings.clone();
         let mut optional = Vec::new();
         settings.add_default("initial-cluster", &self.cluster.initial_cluster());
+        if lineage::has_cluster_run(&self.directory)? {
+            settings.add_default("initial-cluster-state", "existing");
+        }
         // A CA that was made elsewhere may be unable to sign a list.
         if self.directory.join("revoked.crl").exists() {
             settings.add_default("client-crl-file", "/etc/oarlock/revoked.crl");

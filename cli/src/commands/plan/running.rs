@@ -5,7 +5,8 @@ use crate::args::MembersChangeArgs;
 use crate::commands::certs::ReplacementStage;
 use crate::commands::member_removal::{self, MemberSuccessor};
 use crate::error::CommandError;
-use futures::future::join_all;
+use futures::future::{join_all, select_ok};
+use oarlock_client::wire::{Permission, Role};
 use oarlock_client::{Client, Error, Tls};
 use oarlock_findings::OLD_CLIENTS_SUBJECT;
 use oarlock_tls::files;
@@ -20,6 +21,7 @@ const SURVEYS_TIME: Duration = Duration::from_secs(4);
 const DAY_MS: u64 = 86_400_000;
 /// Role of `roles.sh` with which a member takes its turn to restart.
 const MEMBER_ROLE: &str = "member";
+const RESTART_LOCK: &str = "oarlock/restart";
 
 /// The secret lines of invitations, by the name of the member.
 pub type Invitations = BTreeMap<String, String>;
@@ -93,6 +95,18 @@ impl RunningCluster {
         Ok(found)
     }
 
+    /// Returns the lineage of the first member that shows one. There is none below release level 5.
+    pub async fn lineage(&self, planned: &PlannedCluster) -> Option<String> {
+        // A member that is down must not hold up the plan.
+        let shown = planned.endpoints().into_iter().map(|endpoint| {
+            Box::pin(async move {
+                self.client.status_of(&endpoint, self.timeout).await.map_err(drop)?;
+                Some(self.client.lineage_of(&endpoint)).filter(|lineage| !lineage.is_empty()).ok_or(())
+            })
+        });
+        select_ok(shown).await.ok().map(|(lineage, _)| lineage)
+    }
+
     /// Changes the members, and invites all of the plan that have not joined.
     pub async fn change(
         &self,
@@ -148,7 +162,13 @@ impl RunningCluster {
 
     /// Adds a user for each member that has none, if `roles.sh` has run.
     pub async fn add_member_users(&self, cluster: &PlannedCluster) -> Result<(), CommandError> {
-        if !self.client.roles().await?.iter().any(|role| role.name == MEMBER_ROLE) {
+        // An imported role may have the same name, and other rights.
+        let is_restart_lock = |permission: &Permission| {
+            permission.range.as_ref().is_some_and(|range| range.key == RESTART_LOCK)
+        };
+        let is_planned =
+            |role: &Role| role.name == MEMBER_ROLE && role.permissions.iter().any(is_restart_lock);
+        if !self.client.roles().await?.iter().any(is_planned) {
             return Ok(());
         }
         let users = self.client.users().await?;

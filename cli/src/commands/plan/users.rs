@@ -2,13 +2,14 @@
 
 use super::MEMBERS_FILE;
 use super::certificates::owners_in;
+use super::lineage;
 use super::members::{self, PlannedCluster};
-use crate::commands::certs::{OwnerKind, write_private};
+use crate::commands::certs::{CertificateOwner, OwnerKind, write_private};
 use crate::error::CommandError;
 use crate::text::shell_word;
 use std::io::ErrorKind;
 use std::path::Path;
-use toml::Value;
+use toml::{Table, Value};
 
 /// Name of the script that adds roles and users, in the plan's folder.
 pub const ROLES_FILE: &str = "roles.sh";
@@ -20,11 +21,15 @@ pub fn write_roles(
     cluster: &PlannedCluster,
     administrator: &str,
 ) -> Result<(), CommandError> {
-    // The names of members contain nothing that a shell expands.
-    let names: Vec<&str> = cluster.members.iter().map(|member| member.name.as_str()).collect();
-    let script = ROLES_TEMPLATE.replacen("\"MEMBERS\"", &format!("\"{}\"", names.join(" ")), 1);
-    let script = script.replacen("=ADMINISTRATOR", &format!("={}", shell_word(administrator)), 1);
-    write_private(&directory.join(ROLES_FILE), script)
+    let names = cluster.members.iter().map(|member| member.name.clone());
+    write_private(&directory.join(ROLES_FILE), fill_script(ROLES_TEMPLATE, names, administrator))
+}
+
+/// Puts a word for each member, and the administrator, into a script.
+pub fn fill_script(template: &str, members: impl Iterator<Item = String>, administrator: &str) -> String {
+    // The names and hosts of members contain nothing that a shell expands.
+    let script = template.replacen("\"MEMBERS\"", &format!("\"{}\"", Vec::from_iter(members).join(" ")), 1);
+    script.replacen("=ADMINISTRATOR", &format!("={}", shell_word(administrator)), 1)
 }
 
 /// Returns the administrator that the script names.
@@ -50,14 +55,31 @@ pub fn write_user_settings(directory: &Path, users: &[String]) -> Result<bool, C
         Err(error) => return Err(CommandError::local("read", &path, error)),
     };
     let endpoints = Value::from(members::endpoints_of(&initial_cluster));
+    let lineage = lineage::recorded(directory)?;
+
     for user in users {
-        let cert = Value::from(format!("user-{user}.crt"));
-        let cert_key = Value::from(format!("user-{user}.key"));
-        let settings = format!(
-            "# Settings for `oarlock --config-file` or OARLOCK_CONFIG. Keep the three named files beside this one.\n\
-             endpoints = {endpoints}\ncacert = \"ca.crt\"\ncert = {cert}\ncert-key = {cert_key}\n"
-        );
-        write_private(&directory.join(format!("user-{user}.toml")), settings)?;
+        let mut settings = user_settings(directory, user);
+        settings.insert("endpoints".into(), endpoints.clone());
+        settings.insert("cacert".into(), "ca.crt".into());
+        settings.insert("cert".into(), format!("user-{user}.crt").into());
+        settings.insert("cert-key".into(), format!("user-{user}.key").into());
+        settings.extend(lineage.as_deref().map(|lineage| ("lineage".to_owned(), lineage.into())));
+        let head = "# Settings for `oarlock --config-file` or OARLOCK_CONFIG. Keep the three named files beside this one.";
+        write_private(&directory.join(format!("user-{user}.toml")), format!("{head}\n{settings}"))?;
     }
     Ok(true)
+}
+
+/// Returns a lineage that the settings of a user have.
+pub fn pinned_lineage(directory: &Path) -> Result<Option<String>, CommandError> {
+    let pinned = |owner: &CertificateOwner| {
+        Some(user_settings(directory, &owner.name).get("lineage")?.as_str()?.trim().to_ascii_lowercase())
+    };
+    Ok(owners_in(directory)?.iter().filter_map(pinned).find(|lineage| !lineage.is_empty()))
+}
+
+/// Reads a user's settings, to which the operator may have added some. A missing or damaged file has none.
+fn user_settings(directory: &Path, user: &str) -> Table {
+    let text = std::fs::read_to_string(directory.join(format!("user-{user}.toml"))).unwrap_or_default();
+    text.parse().unwrap_or_default()
 }

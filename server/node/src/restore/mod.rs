@@ -29,6 +29,7 @@ use crate::storage::stream::StreamError;
 use crate::storage::{LogStore, StorageError};
 use oarlock_base::config::{self, ConfigError, Founders, ResourceLimits};
 use oarlock_state::{LineageChoice, LoadError, Machine, RecoveryKind, RecoveryPlan, View, etcd_move};
+use oarlock_types::site::Lineage;
 use oarlock_types::{Gate, ReleaseLevel, Revision, Timeline};
 use raft::eraftpb::HardState;
 use std::io::Read;
@@ -80,6 +81,8 @@ pub struct RestoredState {
     pub dropped_keys: u64,
     /// Id of the new cluster. All of its members must have the same one.
     pub cluster_id: u64,
+    /// Lineage of the new cluster; `None` if it will choose one.
+    pub lineage: Option<Lineage>,
     /// Notes and warnings for the operator.
     pub notes: Vec<String>,
 }
@@ -294,6 +297,7 @@ fn write_initial_state(
         is_dated: restored.recovery_start_at(oarlock_base::wall_clock::now_ms()).is_dated,
         dropped_keys,
         cluster_id: *cluster_id,
+        lineage: restored.sites().lineage,
         notes: import_note
             .map(str::to_owned)
             .into_iter()
