@@ -126,7 +126,7 @@ groups:
         expr: oarlock_standard:findings{code="disk-full"} > 0
         labels: {severity: critical, finding: disk-full}
         annotations:
-          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: Writes are refused because {{ or $labels.member \"the cluster\" }} is out of space"
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: Space has run out on {{ or $labels.member \"the cluster\" }}; writes are refused once most members are full"
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#disk-full
 
@@ -137,6 +137,14 @@ groups:
           summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: The data of {{ or $labels.member \"the cluster\" }} is damaged"
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#damaged-data
+
+      - alert: OarlockCertificateExpired
+        expr: oarlock_standard:findings{code="certificate-expired"} > 0
+        labels: {severity: critical, finding: certificate-expired}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: A certificate of {{ or $labels.member \"the cluster\" }} has expired"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#certificate-expired
 
       - alert: OarlockTransactionDamaged
         expr: oarlock_standard:findings{code="transaction-damaged"} > 0

@@ -97,6 +97,17 @@ tests:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="damaged-data", severity="broken"}', value: 1}]}
       - *silent
 
+  - name: certificate-expired
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="certificate-expired"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="certificate-expired"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="certificate-expired", severity="broken"}', value: 1}]}
+      - *silent
+
   - name: transaction-damaged
     interval: 1m
     input_series:

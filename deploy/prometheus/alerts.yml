@@ -119,7 +119,7 @@ groups:
         expr: oarlock:findings{code="disk-full"} > 0
         labels: {severity: broken}
         annotations:
-          summary: Writes are refused because {{ or $labels.member "the cluster" }} is out of space
+          summary: Space has run out on {{ or $labels.member "the cluster" }}; writes are refused once most members are full
           manual: docs/findings.md#disk-full
 
       - alert: damaged-data
@@ -128,6 +128,13 @@ groups:
         annotations:
           summary: The data of {{ or $labels.member "the cluster" }} is damaged
           manual: docs/findings.md#damaged-data
+
+      - alert: certificate-expired
+        expr: oarlock:findings{code="certificate-expired"} > 0
+        labels: {severity: broken}
+        annotations:
+          summary: A certificate of {{ or $labels.member "the cluster" }} has expired
+          manual: docs/findings.md#certificate-expired
 
       - alert: transaction-damaged
         expr: oarlock:findings{code="transaction-damaged"} > 0

@@ -26,6 +26,7 @@ impl MemberSnapshots {
 }
 
 struct TakenSnapshot {
+    backup: Arc<Backup>,
     reader: SnapshotReader,
     revision: Revision,
     stamp_ms: u64,
@@ -41,7 +42,13 @@ impl SnapshotSource for MemberSnapshots {
             ));
         };
         let (reader, revision, stamp_ms) = self.backup.take()?;
-        Ok(Box::new(TakenSnapshot { reader, revision, stamp_ms, _permit: permit }))
+        Ok(Box::new(TakenSnapshot {
+            backup: self.backup.clone(),
+            reader,
+            revision,
+            stamp_ms,
+            _permit: permit,
+        }))
     }
 }
 
@@ -66,6 +73,8 @@ impl StateSnapshot for TakenSnapshot {
             StreamError::Storage(StorageError::DamagedTable(_)) => {
                 io::Error::new(io::ErrorKind::InvalidData, error.to_string())
             }
+            // The export works on a copy of the state's small files.
+            StreamError::Storage(error) if error.is_full() => self.backup.disk_full(),
             _ => io::Error::other(error.to_string()),
         })
     }

@@ -217,7 +217,7 @@ def slow_disk(stage):
     check(stage, "slow-disk", slow_down, switch.unlink, "n1")
 
 
-@causes("certificate-ends", "certificate-name")
+@causes("certificate-ends", "certificate-expired", "certificate-name")
 def certificates(stage):
     (member,) = stage.prepare(1)
     certify(stage, member)
@@ -225,6 +225,11 @@ def certificates(stage):
     stage.start()
     renew = lambda: certify(stage, member)
     check(stage, "certificate-ends", lambda: certify(stage, member, days=30, age_days=24), renew, "n1")
+    # A client that checks the certificate cannot ask for the finding, so only the alert has it.
+    certify(stage, member, days=30, age_days=31)
+    wait_for("the alert fires", lambda: "certificate-expired" in stage.alert_codes())
+    renew()
+    stage.silent("certificate-expired")
     check(stage, "certificate-name", lambda: certify(stage, member, hosts="127.0.0.1"), renew, "n1")
 
 

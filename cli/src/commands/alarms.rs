@@ -10,19 +10,25 @@ use serde_json::Value;
 /// Largest response, in bytes.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
-/// A reason why a member that runs refuses writes.
+/// A reason why a member that runs may refuse writes.
 #[derive(Clone, Copy)]
 pub struct MemberAlarm {
     /// The name in `/health`.
     pub name: &'static str,
-    /// The state of the member, for a sentence.
+    /// The state of the member and its effect, for a sentence.
     pub condition: &'static str,
 }
 
 const ALARMS: [MemberAlarm; 3] = [
-    MemberAlarm { name: "FOLLOWS_ETCD", condition: "follows etcd" },
-    MemberAlarm { name: "NOSPACE", condition: "is out of space" },
-    MemberAlarm { name: "CORRUPT", condition: "is frozen, or has an alarm for damaged data" },
+    MemberAlarm { name: "FOLLOWS_ETCD", condition: "follows etcd, and refuses writes" },
+    MemberAlarm {
+        name: "NOSPACE",
+        condition: "is out of space. Writes are refused if most members are, or if the alarm was set by hand",
+    },
+    MemberAlarm {
+        name: "CORRUPT",
+        condition: "is frozen, or has an alarm for damaged data, and refuses writes",
+    },
 ];
 
 /// Returns the alarm of the member at `endpoint`; `None` if it has none, or does not say.

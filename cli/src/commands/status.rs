@@ -185,10 +185,7 @@ fn print(common: &CommonArgs, client: &Client, answers: &[StatusAnswer], alarms:
     }
     for (endpoint, status) in answers {
         if let (Ok(status), Some(alarm)) = (status, alarms.get(endpoint.as_str())) {
-            eprintln!(
-                "warning: {} {}, and refuses writes; see `oarlock doctor`",
-                status.name, alarm.condition
-            );
+            eprintln!("warning: {} {}; see `oarlock doctor`", status.name, alarm.condition);
         }
     }
     if clusters.len() > 1 {

@@ -82,8 +82,9 @@ codes! {
     NoMajority = "no-majority", Broken, "A majority of the members does not answer";
     NoLeader = "no-leader", Broken, "The cluster has no leader";
     SplitBrain = "split-brain", Broken, "Processes that have left the cluster, or copies of members, still act as a part of it";
-    DiskFull = "disk-full", Broken, "Writes are refused because {member} is out of space";
+    DiskFull = "disk-full", Broken, "Space has run out on {member}; writes are refused once most members are full";
     DamagedData = "damaged-data", Broken, "The data of {member} is damaged";
+    CertificateExpired = "certificate-expired", Broken, "A certificate of {member} has expired";
     TransactionDamaged = "transaction-damaged", Broken, "A transaction did not end as decided in one of its databases";
     MoveUnfinished = "move-unfinished", AtRisk, "The cluster takes no writes during a move from or to etcd";
     MajorityAtRisk = "majority-at-risk", AtRisk, "The next failure stops the cluster";

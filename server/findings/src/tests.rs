@@ -247,7 +247,7 @@ rules! {
     addresses_may_differ: 3, |c| { set(c, "name", &["a", "b", "c"]); set(c, "dns-listen", &["a", "b", "c"]) } => [];
     a_member_lacks_a_port: 3, |c| { set(c, "name", &["a", "b", "c"]); set(c, "dns-listen", &["a", "b"]) }
         => ["change-unfinished settings"];
-    a_certificate_has_ended: 3, |c| member(c, 2).certificates[0].ends_ms = 5 => ["certificate-ends n2"];
+    a_certificate_has_ended: 3, |c| member(c, 2).certificates[0].ends_ms = 5 => ["certificate-expired n2", "certificate-ends n2"];
     a_certificate_lacks_a_host: 3, |c| member(c, 2).certificates[0].missing_hosts = vec!["h".into()]
         => ["certificate-name n2"];
     few_connections_are_left: 3, |c| member(c, 3).connections = 80 => ["files-low n3"];

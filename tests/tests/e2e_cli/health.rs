@@ -169,6 +169,7 @@ async fn the_quota_is_named_before_and_after_it_stops_the_writes() {
     assert!(refusal.ends_with("and --quota-backend-bytes allows 976 KiB."), "{refusal}");
     let status = oarlock.run(&["status"]);
     assert!(status.code == 0 && status.err.contains("n1 is out of space"), "{status:?}");
+    assert!(!status.err.contains("and refuses writes"), "{status:?}");
     assert_eq!(oarlock.json(&["status"])[0]["alarm"], "NOSPACE");
 }
 

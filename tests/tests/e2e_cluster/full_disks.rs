@@ -59,6 +59,10 @@ impl LastingDisk {
 
     /// Takes all space but `free_mib`, as another program would.
     fn fill(&self, free_mib: u64) {
+        self.leave_bytes(free_mib << 20);
+    }
+
+    fn leave_bytes(&self, free_bytes: u64) {
         let filler = File::options().create(true).append(true).open(&self.filler);
         let mut filler = filler.expect("the disk is mounted");
         let zeros = vec![0; 1 << 20];
@@ -66,7 +70,7 @@ impl LastingDisk {
         let error = filled.expect_err("the member has files, too");
         assert_eq!(error.kind(), ErrorKind::StorageFull);
         let length = filler.metadata().expect("it is open").len();
-        filler.set_len(length - (free_mib << 20)).expect("a file can shrink");
+        filler.set_len(length - free_bytes).expect("a file can shrink");
     }
 
     /// Takes all space, and what the member frees, until the member has logged this text.
@@ -178,6 +182,26 @@ async fn locks_outlast_disks_that_another_program_fills() {
     hold.token().expect("it is still held");
     hold.release().await.expect("it is still held");
     assert_recovers(&mut cluster, &disks).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs user namespaces"]
+async fn a_backup_names_the_disk_wherever_it_runs_out_of_space() {
+    if !has_mounts() {
+        return;
+    }
+    let (cluster, disks) = start_on_disks(&[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints()[..1]);
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut refusals = 0;
+    for free_kib in (8..160).step_by(8) {
+        disks[0].leave_bytes(free_kib << 10);
+        let file = directory.path().join(free_kib.to_string());
+        let saved = oarlock.run(&["snapshot", "save", &file.to_string_lossy()]);
+        assert!(saved.code == 0 || saved.err.contains("n1's disk is full"), "{free_kib} KiB: {saved:?}");
+        refusals += usize::from(saved.code != 0);
+    }
+    assert!(refusals > 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -84,7 +84,10 @@ fn silent(facts: &ClusterFacts, member: &ObservedMember) -> Option<Finding> {
             name,
             format!("{name} does not answer{address}: {reason}."),
             "It gets no writes, and serves no clients.",
-            "Start it, or check its machine and network. If its data is lost, run `oarlock member replace`.",
+            format!(
+                "Start it, or check its machine and network. If its data is lost, {}.",
+                super::replace_member(name)
+            ),
         )
     })
 }

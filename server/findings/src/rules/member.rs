@@ -1,6 +1,6 @@
 //! Rules about a single member: its disk, certificates, connections and logs.
 
-use super::{CLUSTER, finding};
+use super::{CLUSTER, finding, replace_member};
 use crate::code::FindingCode as Code;
 use crate::diagnosis::Finding;
 use crate::facts::{CertificateFacts, ClusterFacts, MemberFacts};
@@ -18,7 +18,6 @@ const QUOTA_PERCENT: u64 = 80;
 const LATE_HEARTBEATS: u64 = 2;
 
 const DISK_FULL: &str = "Writes that need space are refused.";
-const QUOTA_REMEDY: &str = "Delete keys and run `oarlock compact`, or raise --quota-backend-bytes.";
 
 pub(super) fn findings(cluster: &ClusterFacts) -> Vec<Finding> {
     let mut all = Vec::new();
@@ -28,6 +27,7 @@ pub(super) fn findings(cluster: &ClusterFacts) -> Vec<Finding> {
         add_early_compaction(&member.name, facts, &mut all);
         for certificate in &facts.certificates {
             all.extend(certificate_end(&member.name, certificate, facts.now_ms));
+            all.extend(certificate_expired(&member.name, certificate, facts.now_ms));
             all.extend(certificate_name(&member.name, certificate));
         }
         // Several members report the same twin or accuser, and several callers cause the same conflict.
@@ -58,7 +58,10 @@ pub(super) fn findings(cluster: &ClusterFacts) -> Vec<Finding> {
             name,
             format!("The alarm CORRUPT is raised for {name}."),
             "The cluster refuses all writes, because data may differ between members.",
-            "Check its disk and memory, and run `oarlock member replace`. Then run `etcdctl alarm disarm`.",
+            format!(
+                "Check its disk and memory, and {}. Then run `etcdctl alarm disarm`.",
+                replace_member(name)
+            ),
         )
     }));
     all
@@ -67,7 +70,7 @@ pub(super) fn findings(cluster: &ClusterFacts) -> Vec<Finding> {
 fn damage(name: &str, facts: &MemberFacts) -> Option<Finding> {
     if facts.has_wrong_records {
         let says = format!("{name}'s data has a record that no write has made.");
-        let remedy = format!("Check its disk and memory, and run `oarlock member replace {name}`.");
+        let remedy = format!("Check its disk and memory, and {}.", replace_member(name));
         return Some(finding(Code::DamagedData, name, says, "It may return wrong data.", remedy));
     }
     if facts.has_damaged_table {
@@ -79,7 +82,7 @@ fn damage(name: &str, facts: &MemberFacts) -> Option<Finding> {
     }
     if facts.has_damaged_log {
         let says = format!("A file of {name}'s log is damaged.");
-        let remedy = format!("Check its disk, and run `oarlock member replace {name}`.");
+        let remedy = format!("Check its disk, and {}.", replace_member(name));
         return Some(finding(Code::DamagedData, name, says, "It works, but could not start again.", remedy));
     }
     facts.is_disputed.then(|| {
@@ -110,7 +113,8 @@ fn disk_space(name: &str, facts: &MemberFacts) -> Option<Finding> {
         // Release 0.3 does not report its quota, but nothing else fills a member whose disk has room.
         if !is_low && facts.state_bytes == 0 {
             let says = format!("{name} refuses writes: its state is over --quota-backend-bytes.");
-            return Some(finding(Code::DiskFull, name, says, DISK_FULL, QUOTA_REMEDY));
+            let remedy = "Delete keys and run `oarlock compact`, or raise --quota-backend-bytes.";
+            return Some(finding(Code::DiskFull, name, says, DISK_FULL, remedy));
         }
         let says = format!("{name} is full: its disk has only {left} left.");
         let follows = "It may fall behind. Once most members are full, writes that need space are refused.";
@@ -132,14 +136,19 @@ fn is_quota_the_cause(facts: &MemberFacts) -> bool {
 fn backend_quota(name: &str, facts: &MemberFacts) -> Option<Finding> {
     let quota = facts.quota_bytes?;
     let usage = format!("{}, and --quota-backend-bytes allows {}", size(facts.state_bytes), size(quota));
+    let remedy = format!(
+        "Delete keys and run `oarlock compact`, or raise --quota-backend-bytes. With a plan in the folder prod, type \
+         `oarlock plan prod --set quota-backend-bytes={}MiB && sh prod/apply.sh`.",
+        (2 * facts.state_bytes.max(quota).div_ceil(1 << 20)).next_power_of_two()
+    );
     if is_quota_the_cause(facts) {
         let says = format!("{name} refuses writes: its state takes {usage}.");
-        return Some(finding(Code::DiskFull, name, says, DISK_FULL, QUOTA_REMEDY));
+        return Some(finding(Code::DiskFull, name, says, DISK_FULL, remedy));
     }
     let percent = facts.state_bytes.saturating_mul(100).checked_div(quota)?;
     (percent >= QUOTA_PERCENT).then(|| {
         let says = format!("{name} has used {percent} % of its quota: its state takes {usage}.");
-        finding(Code::BackendQuotaLow, name, says, "It refuses writes above the quota.", QUOTA_REMEDY)
+        finding(Code::BackendQuotaLow, name, says, "It refuses writes above the quota.", remedy)
     })
 }
 
@@ -204,18 +213,23 @@ fn certificate_end(name: &str, certificate: &CertificateFacts, now_ms: u64) -> O
     let whom = &certificate.shown_to;
     let lifetime_ms = certificate.ends_ms.saturating_sub(certificate.begins_ms);
     let soon_ms = CERTIFICATE_SOON_MS.min(lifetime_ms / CERTIFICATE_LAST_PART);
-    let (when, follows) = match certificate.ends_ms.checked_sub(now_ms) {
-        Some(left) if left >= soon_ms => return None,
-        Some(left) => {
-            (format!("ends in {}", duration(left)), format!("After that, {whom} cannot connect to it."))
-        }
-        None => {
-            let ago = duration(now_ms - certificate.ends_ms);
-            (format!("ended {ago} ago"), format!("New connections of {whom} fail."))
-        }
+    // The finding lasts beyond the end, because the alert rules of release 0.5 lack `certificate-expired`.
+    let when = match certificate.ends_ms.checked_sub(now_ms) {
+        Some(left_ms) if left_ms >= soon_ms => return None,
+        Some(left_ms) => format!("ends in {}", duration(left_ms)),
+        None => "has ended".to_owned(),
     };
     let says = format!("{name}'s certificate for {whom} {when}.");
+    let follows = format!("After its end, {whom} cannot connect to it.");
     Some(finding(Code::CertificateEnds, name, says, follows, replace_certificate(name)))
+}
+
+fn certificate_expired(name: &str, certificate: &CertificateFacts, now_ms: u64) -> Option<Finding> {
+    let whom = &certificate.shown_to;
+    let ago_ms = now_ms.checked_sub(certificate.ends_ms).filter(|ago_ms| *ago_ms > 0)?;
+    let says = format!("{name}'s certificate for {whom} ended {} ago.", duration(ago_ms));
+    let follows = format!("New connections of {whom} fail.");
+    Some(finding(Code::CertificateExpired, name, says, follows, replace_certificate(name)))
 }
 
 fn certificate_name(name: &str, certificate: &CertificateFacts) -> Option<Finding> {

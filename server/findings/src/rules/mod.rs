@@ -65,3 +65,8 @@ pub(crate) fn finding(
     let (says, follows, remedy) = (says.into(), follows.into(), remedy.into());
     Finding { code, subject: subject.to_owned(), says, follows, remedy, lasted_ms: 0 }
 }
+
+/// Returns the advice to replace a member, as a part of a sentence.
+fn replace_member(name: &str) -> String {
+    format!("run `oarlock member replace {name}`, or with a plan `oarlock plan FOLDER --replace {name}`")
+}

@@ -123,7 +123,7 @@ pub(super) async fn refuse_reused_id(
             let name = &own.name;
             return Err(MemberStartError::not_joined(format!(
                 "{name:?} {LOST_DATA}. Its member id cannot be reused: run `oarlock member replace {name}`, and start this member with the \
-                 invitation that it prints"
+                 invitation that it prints. With a plan, run `oarlock plan FOLDER --replace {name}` instead"
             )));
         }
         silent.retain(|member| replies.iter().all(|reply| reply.member_id != member.node.get()));
@@ -204,7 +204,7 @@ fn check_founder(
         None => format!(
             "{name:?} {what}. Its member id cannot be reused: run `oarlock member {command}`, and start this member with the \
              invitation that it prints. Or remove the member if it is still listed, and add it anew (`oarlock member \
-             add`, then --initial-cluster-state existing)"
+             add`, then --initial-cluster-state existing). With a plan, use `oarlock plan FOLDER` with --replace or --add"
         ),
     })
 }

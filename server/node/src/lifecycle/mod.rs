@@ -120,8 +120,9 @@ impl MemberStartError {
         Self::not_joined(format!(
             "the running cluster of {other} has a member at this one's address, and this member would found another \
              cluster, because its data directory is empty (is its disk mounted?). Run `oarlock member replace {name}`, \
-             and start this member with the invitation that it prints. If that cluster is obsolete, stop it first. If \
-             it is new, see --initial-cluster and --initial-cluster-token of both"
+             and start this member with the invitation that it prints; with a plan, run `oarlock plan FOLDER --replace \
+             {name}` instead. If that cluster is obsolete, stop it first. If it is new, \
+             see --initial-cluster and --initial-cluster-token of both"
         ))
     }
 

@@ -353,7 +353,8 @@ impl Backup {
         })
     }
 
-    fn disk_full(&self) -> io::Error {
+    /// Returns the error of a backup that has found no disk space.
+    pub fn disk_full(&self) -> io::Error {
         let name = &self.handle.local_member().name;
         let message = format!(
             "member {name}'s disk is full, and a backup needs free space; add space, or use another member"
