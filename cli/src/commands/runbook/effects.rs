@@ -2,7 +2,7 @@
 //!
 //! Later steps undo earlier ones on purpose, such as a maintenance page. So a run notes which checks hold when it ends
 //! or fails, and these must hold when somebody types the command again. A runner that is killed notes nothing. Then
-//! the order of the steps decides: see [`EffectExpectation`].
+//! `strict`, `undone_by` and the order of the steps decide: see [`EffectExpectation`].
 
 use super::file::{Runbook, RunbookAction};
 use super::record::{RunbookRecord, RunbookStepState};
@@ -115,6 +115,7 @@ fn expectation(runbook: &Runbook, record: &RunbookRecord, index: usize) -> Effec
         may_have_acted && replaces(&later.action, &step.action)
     });
     let begun = later.filter(|(_, recorded)| recorded.state != RunbookStepState::Pending);
+    let is_undone = begun.clone().any(|(later, _)| step.undone_by.as_ref() == Some(&later.name));
     let begun: Vec<&RunbookAction> = begun.map(|(step, _)| &step.action).collect();
     let has_command_begun = begun.iter().any(|action| matches!(action, Command { .. }));
     match &step.action {
@@ -131,6 +132,9 @@ fn expectation(runbook: &Runbook, record: &RunbookRecord, index: usize) -> Effec
         Command { .. } if begun.iter().all(|later| matches!(later, Reconcile { .. })) => {
             EffectExpectation::Required
         }
+        // The file says which step undoes the command, or that none does.
+        Command { .. } if is_undone => EffectExpectation::Obsolete,
+        Command { .. } if runbook.is_strict || step.undone_by.is_some() => EffectExpectation::Required,
         Command { .. } => match noted {
             Some(true) => EffectExpectation::Required,
             Some(false) => EffectExpectation::Obsolete,

@@ -29,6 +29,8 @@ pub(super) struct Runbook {
     /// Path of the file, as the operator typed it.
     pub path: PathBuf,
     pub steps: Vec<RunbookStep>,
+    /// No step undoes a command on purpose, unless that command names it in `undone_by`.
+    pub is_strict: bool,
 }
 
 /// A validated step.
@@ -51,6 +53,8 @@ pub(super) struct RunbookStep {
     pub needs_keys: Vec<String>,
     /// The command succeeds only if the new primaries have all writes of the old ones.
     pub is_lossless: bool,
+    /// Name of a later step that undoes the command on purpose.
+    pub undone_by: Option<String>,
 }
 
 /// The change that a step makes.
@@ -94,6 +98,8 @@ struct RunbookToml {
     name: Option<Spanned<String>>,
     exit_on_error: Option<bool>,
     #[serde(default)]
+    strict: bool,
+    #[serde(default)]
     step: Vec<Spanned<RunbookStepToml>>,
 }
 
@@ -107,6 +113,7 @@ struct RunbookStepToml {
     exit_on_error: Option<Spanned<bool>>,
     needs_keys: Option<Spanned<Vec<String>>>,
     lossless: Option<Spanned<bool>>,
+    undone_by: Option<Spanned<String>>,
     names: Option<Spanned<BTreeMap<String, String>>>,
     site: Option<Spanned<String>>,
     pause: Option<Spanned<Value>>,
@@ -149,11 +156,26 @@ impl Runbook {
         if let Some(step) = steps[..failover].iter().find(is_unchecked) {
             return Err(format!("line {}: a command before the failover needs a check", step.line));
         }
+        for (index, step) in steps.iter().enumerate() {
+            let is_later = |name: &&String| steps[index + 1..].iter().any(|later| later.name == **name);
+            if let Some(name) = step.undone_by.as_ref().filter(|name| !is_later(name)) {
+                return Err(format!(
+                    "line {}: undone_by needs a later step with the name {name:?}",
+                    step.line
+                ));
+            }
+        }
         let name = match &written.name {
             Some(name) => source.name(name)?,
             None => path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
         };
-        Ok(Self { name, has_own_name: written.name.is_some(), path: path.to_owned(), steps })
+        Ok(Self {
+            name,
+            has_own_name: written.name.is_some(),
+            path: path.to_owned(),
+            steps,
+            is_strict: written.strict,
+        })
     }
 
     /// Returns the directory in which commands run.
@@ -305,6 +327,7 @@ impl RunbookSource<'_> {
             dry_run: step.dry_run.as_ref().map(command).transpose()?,
             needs_keys: step.needs_keys.clone().map(Spanned::into_inner).unwrap_or_default(),
             is_lossless: step.lossless.as_ref().is_some_and(|written| *written.get_ref()),
+            undone_by: step.undone_by.as_ref().map(|name| self.name(name)).transpose()?,
             action,
         })
     }
@@ -315,6 +338,7 @@ impl RunbookSource<'_> {
         self.only_if(is_command, step.dry_run.as_ref(), "dry_run belongs to a step with run")?;
         self.only_if(is_command, step.needs_keys.as_ref(), "needs_keys belongs to a step with run")?;
         self.only_if(is_command, step.lossless.as_ref(), "lossless belongs to a step with run")?;
+        self.only_if(is_command, step.undone_by.as_ref(), "undone_by belongs to a step with run")?;
         let rule = "exit_on_error belongs to a step with run, or above the first step";
         self.only_if(is_command, step.exit_on_error.as_ref(), rule)
     }

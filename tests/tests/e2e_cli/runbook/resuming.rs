@@ -63,3 +63,22 @@ async fn a_killed_run_needs_the_effects_that_no_later_step_can_have_undone() {
     assert_eq!(result.matches("no longer holds").count(), 1, "{result}");
     assert!(result.contains("step 2 (banner) no longer holds"), "{result}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_strict_run_needs_every_effect_that_the_file_does_not_give_up() {
+    let (cluster, oarlock) = one_member().await;
+    let banner = BANNER.replace("[[step]]\nrun", "undone_by = 'reopen'\n[[step]]\nname = 'reopen'\nrun");
+    let last = "[[step]]\nrun = 'sh gate run'\n";
+    let directory = RunbookDirectory::new(&format!("strict = true\n{banner}{PROMOTE}{last}"));
+    killed(directory.run_until(&oarlock, "run"));
+    revoke_lock(cluster.endpoints()).await;
+
+    remove_file(directory.path("promoted")).expect("the run has created it");
+    assert!(directory.run(&oarlock, CONDITION, &[]).err.contains("step 3 of 4 (promote) is gone"));
+    directory.write("promoted", "");
+    let result = directory.run(&oarlock, 0, &[]);
+    assert!(!result.out.contains("no longer holds"), "{result:?}");
+
+    let misspelt = RunbookDirectory::new(&banner.replacen("reopen", "open", 1));
+    assert!(misspelt.run(&oarlock, 2, &[]).err.contains("undone_by needs a later step"));
+}
