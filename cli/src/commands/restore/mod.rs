@@ -195,7 +195,7 @@ fn warn(plan: &RestorePlan, args: &PrefixRestoreArgs) {
         eprintln!("warning: no key begins with {}, neither then nor now{advice}", shell_word(&args.prefix));
     }
     scope::warn_of_exclusions(args);
-    plan.scope.warn();
+    plan.scope.warn(&args.prefix);
     plan.quotas.warn_if_unchecked();
     if let Some(key) = &plan.lowered_number {
         eprintln!(

@@ -16,6 +16,8 @@ pub struct RestoreScope {
     pub left_out: u64,
     left_out_prefixes: BTreeSet<String>,
     included_prefixes: BTreeSet<String>,
+    /// First key that only begins like the prefix, as `/prod-eu/a` does for `/prod`.
+    first_neighbor: Option<String>,
 }
 
 impl RestoreScope {
@@ -23,6 +25,9 @@ impl RestoreScope {
     pub fn admits(&mut self, key: &[u8], args: &PrefixRestoreArgs) -> bool {
         if args.exclude.iter().any(|excluded| key.starts_with(excluded.as_bytes())) {
             return false;
+        }
+        if self.first_neighbor.is_none() && is_neighbor(key, &args.prefix) {
+            self.first_neighbor = Some(escaped_line(key));
         }
         let Some(own) = own_prefix(key) else { return true };
         let is_admitted = !args.own_records().leaves_out(key, &args.prefix);
@@ -34,8 +39,14 @@ impl RestoreScope {
         is_admitted
     }
 
-    /// Prints which of Oarlock's own keys are left out, and which are not.
-    pub fn warn(&self) {
+    /// Prints which of Oarlock's own keys are left out, which are not, and whether `prefix` covers other folders.
+    pub fn warn(&self, prefix: &str) {
+        if let Some(key) = &self.first_neighbor {
+            let folder = shell_word(&format!("{prefix}/"));
+            eprintln!(
+                "warning: this also restores {key}, which is outside {folder}. To leave it alone, write {folder}"
+            );
+        }
         if self.left_out > 0 {
             eprintln!(
                 "left out: {} below {}, where Oarlock records its own work. Finished jobs would run again. To restore \
@@ -52,6 +63,13 @@ impl RestoreScope {
             );
         }
     }
+}
+
+/// Returns true if the prefix looks like a folder without its last slash, and the key is not in that folder.
+fn is_neighbor(key: &[u8], prefix: &str) -> bool {
+    prefix.contains('/')
+        && prefix.ends_with(char::is_alphanumeric)
+        && key.get(prefix.len()).is_some_and(|next| *next != b'/')
 }
 
 /// Warns of each `--exclude` that can match no key below the prefix, or matches all of them.

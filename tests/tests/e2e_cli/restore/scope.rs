@@ -220,3 +220,16 @@ async fn an_exclusion_of_nothing_or_of_everything_gets_a_warning() {
     }
     assert!(!warnings("/shop/ids/").contains("--exclude"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_prefix_without_its_last_slash_is_warned_of_other_folders() {
+    let (_cluster, oarlock, _client) = super::start(&[]).await;
+    let (_, revision) = super::mark(&oarlock);
+    let warnings = |prefix| oarlock.run(&["restore", prefix, "--revision", &revision, "--dry-run"]).err;
+    oarlock.text(&["put", "/prod/new", "1"]);
+    assert!(!warnings("/prod").contains("warning"));
+
+    oarlock.text(&["put", "/prod-eu/new", "1"]);
+    assert!(warnings("/prod").contains("also restores /prod-eu/new, which is outside /prod/"));
+    assert!(!warnings("/prod/").contains("warning"));
+}
