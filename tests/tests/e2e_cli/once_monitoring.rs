@@ -27,11 +27,9 @@ fn expect_finding(cluster: &Cluster, code: &str, text: &str) {
     let metric = format!("oarlock_findings{{code=\"{code}\"");
     eventually_blocking(&metric, || page(cluster, "/metrics").contains(&metric));
     let state = code.trim_start_matches("job-");
-    assert!(
-        page(cluster, "/console/work").contains(&format!("{state}<")),
-        "{}",
-        page(cluster, "/console/work")
-    );
+    let work = page(cluster, "/console/work");
+    let before_empty_sections = work.split("No call at a shim").next().unwrap_or_default();
+    assert!(before_empty_sections.contains(&format!("{state}<")), "{work}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

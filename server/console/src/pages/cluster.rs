@@ -5,9 +5,7 @@ use crate::error::{PageResult, explanation};
 use crate::text::{counted, duration, name, number, prose, relative, size};
 use crate::visit::Visit;
 use crate::widgets::TableColumn::{Number, Text};
-use crate::widgets::{
-    PageContent, Tone, commas, facts, fitting, none, notice, optional, section, state, table,
-};
+use crate::widgets::{PageContent, Tone, facts, fitting, none, notice, optional, section, state, table};
 use maud::{Markup, html};
 use oarlock_findings::{
     ClusterFacts, ClusterHealth, Diagnosis, Finding, FindingCode, MemberAnswer, ObservedMember, Severity,
@@ -222,10 +220,7 @@ fn member_row(cluster: &ClusterFacts, member: &ObservedMember) -> Markup {
         MemberAnswer::Facts { .. } => state(Tone::Good, "up to date"),
     };
     let or_none = |text: Option<String>| text.map_or_else(none, |text| html! { (text) });
-    let certificates = known.map_or(&[][..], |facts| &facts.certificates);
-    let ends = certificates
-        .iter()
-        .map(|one| html! { (relative(one.ends_ms)) " (shown to " (prose(&one.shown_to)) ")" });
+    let first_end_ms = known.and_then(|facts| facts.certificates.iter().map(|one| one.ends_ms).min());
     html! {
         td { b { (name(&member.name)) } @if !member.site.is_empty() { " " span.muted { (name(&member.site)) } } }
         td { (condition) }
@@ -235,7 +230,7 @@ fn member_row(cluster: &ClusterFacts, member: &ObservedMember) -> Markup {
         td.n { (or_none(known.and_then(|facts| facts.sync_us).map(|us| format!("{:.1} ms", us as f64 / 1000.0)))) }
         td.n { (or_none(known.map(|facts| size(facts.disk_left_bytes)))) }
         td { (optional(&member.version)) }
-        td { @if certificates.is_empty() { (none()) } @else { (commas(ends)) } }
+        td { (first_end_ms.map_or_else(none, relative)) }
     }
 }
 

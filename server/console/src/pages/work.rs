@@ -58,6 +58,12 @@ struct WorkRow {
     remedy: Markup,
 }
 
+/// The content of a section of the page.
+struct WorkSection {
+    markup: Markup,
+    is_empty: bool,
+}
+
 /// Reads the records of one kind of work, and notes if it had to leave some out.
 struct WorkReader<'v> {
     visit: &'v Visit,
@@ -81,10 +87,10 @@ pub async fn list(visit: &Visit) -> PageResult<PageContent> {
         ("Queues", reader().queues().await),
         ("Jobs", reader().jobs().await),
     ];
-    // What the caller may see comes first.
-    sections.sort_by_key(|(_, content)| content.is_err());
+    // Work comes first, so that it is on the first screen. Sections that the caller may not see come last.
+    sections.sort_by_key(|(_, content)| content.as_ref().map(|content| content.is_empty).map_err(drop));
     let body = html! {
-        @for (title, content) in sections { (section(title, content)) }
+        @for (title, content) in sections { (section(title, content.map(|content| content.markup))) }
         details open[roots.iter().any(|(field, ..)| visit.query.get(field).is_some())] {
             summary { "Look below other roots" }
             form.row action=(page("work")) {
@@ -161,7 +167,7 @@ impl WorkReader<'_> {
         Ok(reply.records.into_iter().map(parse).collect())
     }
 
-    async fn calls(mut self) -> PageResult<Markup> {
+    async fn calls(mut self) -> PageResult<WorkSection> {
         for root in self.roots("shim", b"/shims/").await? {
             // A shim that starts between the two reads has no old calls.
             let open = self.folder(&root, "open").await?;
@@ -211,7 +217,7 @@ impl WorkReader<'_> {
         command(&format!("work {words}{own_root}"), &[&work])
     }
 
-    async fn requests(mut self) -> PageResult<Markup> {
+    async fn requests(mut self) -> PageResult<WorkSection> {
         for root in self.roots("service", b"/replicated/").await? {
             let waits = self.folder(&root, "waits").await?;
             for (request, key, record) in self.folder(&root, "requests").await? {
@@ -269,7 +275,7 @@ impl WorkReader<'_> {
         Ok(roots)
     }
 
-    async fn transactions(mut self) -> PageResult<Markup> {
+    async fn transactions(mut self) -> PageResult<WorkSection> {
         for root in self.transaction_roots().await? {
             let remedy = |verb: &str| hint(&command(&format!("atomic {verb} --root"), &[&root]));
             // Several resolvers may see the same branches.
@@ -315,7 +321,7 @@ impl WorkReader<'_> {
         ))
     }
 
-    async fn queues(mut self) -> PageResult<Markup> {
+    async fn queues(mut self) -> PageResult<WorkSection> {
         let (mut rows, mut read) = (Vec::new(), 0);
         for root in self.roots("queue", b"/queues/").await? {
             let mut counts = Vec::new();
@@ -334,14 +340,15 @@ impl WorkReader<'_> {
             });
         }
         let columns = [Text("Queue"), Number("Items"), Number("Claimed"), Number("Delayed"), Number("Dead")];
-        Ok(html! {
+        let markup = html! {
             (self.partial_notice())
             @if rows.is_empty() { (empty("There is no queue below /queues/. To begin one, run:", "oarlock queue put /queues/mails 'to anna'")) }
             @else { (short_table("Queues", &columns, &rows, rows.len())) }
-        })
+        };
+        Ok(WorkSection { markup, is_empty: rows.is_empty() })
     }
 
-    async fn jobs(mut self) -> PageResult<Markup> {
+    async fn jobs(mut self) -> PageResult<WorkSection> {
         let now_ms = oarlock_base::wall_clock::now_ms();
         let reply = self.visit.records(KeyRange::prefix(JOBS_PREFIX.as_bytes()), JOBS_MAX, false).await?;
         self.is_partial |= reply.more;
@@ -371,7 +378,7 @@ impl WorkReader<'_> {
         html! { @if self.is_partial { (notice(Tone::Warning, "Incomplete", text)) } }
     }
 
-    fn finish(mut self, label: &str, nothing: &str) -> Markup {
+    fn finish(mut self, label: &str, nothing: &str) -> WorkSection {
         self.rows.sort_by_key(|row| (row.urgency, row.since_us));
         let row = |row: &WorkRow| {
             let (tone, word) = match row.urgency {
@@ -394,9 +401,10 @@ impl WorkReader<'_> {
         };
         let rows: Vec<Markup> = self.rows.iter().take(ROWS_MAX).map(row).collect();
         let columns = [Text("State"), Text("Name"), Text("Reason"), Text("Since"), Actions];
-        html! {
+        let markup = html! {
             (self.partial_notice())
             @if rows.is_empty() { (empty(nothing, "")) } @else { (short_table(label, &columns, &rows, self.rows.len())) }
-        }
+        };
+        WorkSection { markup, is_empty: rows.is_empty() }
     }
 }
