@@ -57,6 +57,9 @@ resolve_command() { # pod
         // if $wanted.optional then {} else error("no ConfigMap \($wanted.name)") end] | add) as $first
     | (reduce .env[] as $one ($first; . as $known | .[$one.name] =
         if $one.value then $one.value | expand($known)
+        elif $one.valueFrom.resourceFieldRef then $pod.spec.containers[0].resources
+          | getpath($one.valueFrom.resourceFieldRef.resource | split(".")) | capture("(?<count>[0-9]+)(?<unit>[MG])i")
+          | (.count | tonumber) * {M: 1048576, G: 1073741824}[.unit] | tostring
         else $pod | getpath($one.valueFrom.fieldRef.fieldPath | split(".")) end)) as $variables
     | {variables: $variables, arguments: ((.command // $entrypoint) + .args) | map(expand($variables))}' \
     "$work/${pod_container[$1]}.json"

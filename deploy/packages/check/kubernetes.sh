@@ -22,6 +22,10 @@ first_start() {
   succeeds in_pod oarlock-0 oarlock put /greeting hello
   succeeds curl -sSf --noproxy '*' --cacert certs/ca.crt --cert certs/user-me.crt --key certs/user-me.key \
     --resolve "oarlock.oarlock.svc:2379:${pod_address[oarlock-1]}" https://oarlock.oarlock.svc:2379/health
+  succeeds openssl x509 -in certs/member-oarlock-1.crt -noout -checkhost oarlock.oarlock.svc.cluster.local
+  says 'does match'
+  succeeds pod_log oarlock-1
+  says 'memory_limit_from.{1,4}--memory-limit-bytes'
   fails curl -sSf --noproxy '*' --insecure "https://${pod_address[oarlock-1]}:2379/health"
   if pod_log oarlock-0 | grep 'about the settings'; then fail "the member ignores settings"; fi
   ok "members started as their pods say form a cluster, which requires a certificate"
@@ -47,18 +51,19 @@ with_components() { # list
 # The manual's steps without the archiver, and with the component in place of Helm's value.
 restore_from_file() {
   local commands
-  (in_pod oarlock-0 oarlock snapshot save -) >backup.oar 2>backup.log
+  lose_volume oarlock-1
+  lose_volume oarlock-2
+  follow "Continue from one member"
   succeeds in_pod oarlock-0 oarlock snapshot check - <backup.oar
-  succeeds in_pod oarlock-0 oarlock put /greeting mistake
 
   with_components maintenance
   commands=$(steps_below "Restore the cluster" | sed -e '/oarlock-archiver-0/d' \
     -e 's|^helm.*maintenance=true|kubectl apply -k edited|' -e 's|^helm.*maintenance=false|kubectl apply -k dist/kubernetes|' \
-    -e 's|exec \(.*restore\) /tmp/archive --at "[^"]*"|exec -i \1 - <backup.oar|')
+    -e 's|exec \(.*restore\) archive --at "[^"]*"|exec -i \1 - <backup.oar|')
   type_commands "$commands"
   eventually has_voters 3
   has_its_data oarlock-2
-  ok "a pod checks a backup file, and the cluster is restored from it"
+  ok "the last member saves a backup file, and the cluster is restored from it"
 }
 
 no_second_cluster() {

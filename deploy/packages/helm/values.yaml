@@ -32,9 +32,9 @@ storage:
   # Empty means the default class.
   className: ""
 
-# Members keep to a memory limit that you set here: see docs/sizing.md.
+# Members keep to the memory limit that you set here, or else to the request: see docs/sizing.md.
 resources:
-  requests: {cpu: 100m, memory: 256Mi}
+  requests: {cpu: 100m, memory: 1Gi}
 
 # These apply to the members and the archiver.
 nodeSelector: {}
@@ -62,6 +62,8 @@ zookeeper:
 certManager:
   # Lets cert-manager issue and renew the certificates. Otherwise, you create the Secret oarlock-tls.
   enabled: false
+  # The certificates also get the long names that end in this domain.
+  clusterDomain: cluster.local
   # The issuer must put its CA into the Secrets as ca.crt, as one of the type CA does.
   issuerRef:
     name: ""

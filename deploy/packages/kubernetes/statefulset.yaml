@@ -89,6 +89,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            # Without a limit, the member would plan with the node's memory, and be evicted for exceeding its request.
+            - name: OARLOCK_MEMORY_LIMIT_BYTES
+              valueFrom: {resourceFieldRef: {resource: requests.memory}}
             # For `kubectl exec oarlock-0 -- oarlock status`. The certificate need not be for 127.0.0.1.
             - {name: OARLOCK_ENDPOINTS, value: "https://$(POD_NAME).members.$(POD_NAMESPACE).svc:2379"}
             - {name: OARLOCK_CACERT, value: /etc/oarlock/tls/ca.crt}
@@ -101,7 +104,7 @@ spec:
           resources:
             requests:
               cpu: 100m
-              memory: 256Mi
+              memory: 1Gi
           volumeMounts:
             - {name: data, mountPath: /var/lib/oarlock}
             # The whole Secret: Kubernetes never renews files that are mounted with subPath.

@@ -13,8 +13,10 @@ spec:
     {{- range until 9 }}
     - oarlock-{{ . }}.members
     {{- end }}
-    - "*.members.{{ .Release.Namespace }}.svc"
-    - oarlock.{{ .Release.Namespace }}.svc
+    {{- range list "svc" (printf "svc.%s" (.Values.certManager.clusterDomain | default "cluster.local")) }}
+    - "*.members.{{ $.Release.Namespace }}.{{ . }}"
+    - oarlock.{{ $.Release.Namespace }}.{{ . }}
+    {{- end }}
   usages: [digital signature, server auth, client auth]
   issuerRef:
     {{- toYaml .Values.certManager.issuerRef | nindent 4 }}

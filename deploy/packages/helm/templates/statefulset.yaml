@@ -75,6 +75,12 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            {{- $resources := .Values.resources | default dict }}
+            {{- if and ($resources.requests).memory (not ($resources.limits).memory) (not (get (.Values.settings | default dict) "memory-limit-bytes")) }}
+            # Without a limit, the member would plan with the node's memory, and be evicted for exceeding its request.
+            - name: OARLOCK_MEMORY_LIMIT_BYTES
+              valueFrom: {resourceFieldRef: {resource: requests.memory}}
+            {{- end }}
             # For `kubectl exec oarlock-0 -- oarlock status`. The certificate need not be for 127.0.0.1.
             - {name: OARLOCK_ENDPOINTS, value: "{{ $address }}"}
             - {name: OARLOCK_CACERT, value: /etc/oarlock/tls/ca.crt}
