@@ -1,9 +1,13 @@
-//! Checks that the ways back to etcd and to ZooKeeper share.
+//! Checks that the moves between Oarlock and etcd or ZooKeeper share, mostly on the way back.
 
+use crate::args::CommonArgs;
 use crate::error::CommandError;
 use oarlock_state::Machine;
 use oarlock_types::command::FreezeCause;
 use serde::{Deserialize, Serialize};
+use std::io::ErrorKind;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 /// A cluster of Oarlock at one revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,4 +40,53 @@ pub(super) fn warn_unless_frozen(machine: &Machine, freeze_command: &str) {
              the move, run `{freeze_command}`, and save a new snapshot"
         );
     }
+}
+
+/// Returns the `HOST:PORT` to which a client of this URL connects.
+pub(super) fn host_and_port(url: &http::Uri) -> String {
+    let default_port = if url.scheme_str() == Some("https") { 443 } else { 80 };
+    format!("{}:{}", url.host().unwrap_or_default(), url.port_u16().unwrap_or(default_port))
+}
+
+/// Checks that each address refuses connections. A server without a majority may answer no request, and a silent one may
+/// still have clients, so neither counts as stopped.
+pub(super) async fn check_stopped(
+    common: &CommonArgs,
+    server: &str,
+    addresses: &[String],
+) -> Result<(), CommandError> {
+    for address in addresses {
+        let doubt = match timeout(common.timeout, TcpStream::connect(address)).await {
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => continue,
+            Ok(Ok(_)) => {
+                return Err(CommandError::ConditionFailed(format!(
+                    "{server} still runs at {address}, and may have writes that the files lack"
+                )));
+            }
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "no answer in time".to_owned(),
+        };
+        return Err(CommandError::ConditionFailed(format!(
+            "cannot tell whether {server} has stopped at {address}: {doubt}. If that machine is off, leave its address out"
+        )));
+    }
+    Ok(())
+}
+
+/// Checks that all endpoints of Oarlock have stopped. Its successor may have taken over the URLs in `reused`.
+pub(super) async fn check_oarlock_stopped(
+    common: &CommonArgs,
+    reused: &[String],
+) -> Result<(), CommandError> {
+    let mut addresses = Vec::new();
+    for url in common.endpoints.iter().filter(|url| !reused.contains(url)) {
+        let url = url.parse().map_err(|_| CommandError::Usage(format!("{url:?} is no URL")))?;
+        addresses.push(host_and_port(&url));
+    }
+
+    check_stopped(common, "Oarlock", &addresses).await.map_err(|error| {
+        CommandError::ConditionFailed(format!(
+            "{error}\nIf the first `verify --way-back` has passed, stop all members, and repeat this command. Otherwise:"
+        ))
+    })
 }

@@ -16,6 +16,17 @@ pub(in crate::commands) fn with_advice(error: CommandError, advice: &str) -> Com
     }
 }
 
+/// Adds the command that goes on to a failure of a connection or a member. Other errors name their own remedy.
+pub(super) fn advise_repeating(error: CommandError, args: &EtcdSwitchArgs) -> CommandError {
+    match error {
+        CommandError::Local(_) => with_advice(
+            error,
+            &format!("This run has not changed etcd. When the cause is gone, run: {}", same_switch(args)),
+        ),
+        other => other,
+    }
+}
+
 /// Returns the commands that finish and that undo a switch.
 pub(super) fn ways_on(args: &EtcdSwitchArgs) -> String {
     let switch = command(args, "switch");
@@ -28,7 +39,7 @@ pub(super) fn ways_on(args: &EtcdSwitchArgs) -> String {
 }
 
 /// Returns the command that begins this switch again.
-pub(super) fn same_switch(args: &EtcdSwitchArgs) -> String {
+fn same_switch(args: &EtcdSwitchArgs) -> String {
     format!("{}{}", command(args, "switch"), flag("--stop-etcd", &args.stop_etcd))
 }
 

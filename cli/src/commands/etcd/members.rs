@@ -1,11 +1,11 @@
-//! Finds the members of etcd, and finds out when they, or those of Oarlock, have stopped.
+//! Finds the members of etcd, and finds out when they have stopped.
 //!
 //! A frozen etcd still renews leases. If it did so while Oarlock lets them expire, a lock would have two holders. Silence
 //! proves nothing, so a member counts as stopped only when its address refuses or drops connections.
 
 use super::connection::ApiCluster;
 use super::watch::ApiWatch;
-use crate::args::CommonArgs;
+use crate::commands::way_back::host_and_port;
 use crate::error::CommandError;
 use futures::future::join_all;
 use oarlock_proto::etcd::etcdserverpb::{Member, MemberListRequest, StatusRequest};
@@ -46,9 +46,7 @@ pub(super) async fn probe(etcd: &ApiCluster, cluster_id: u64, url: &str) -> Addr
         return AddressState::Silent;
     };
     let asking = async {
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let port = uri.port_u16().unwrap_or(if url.starts_with("https") { 443 } else { 80 });
-        match TcpStream::connect((host, port)).await {
+        match TcpStream::connect(host_and_port(&uri)).await {
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => return AddressState::Vacant,
             Err(_) => return AddressState::Silent,
@@ -86,7 +84,7 @@ pub(super) struct VoterSurvey {
     /// The name of each voter that answers, with a connection to it alone.
     pub(super) answering: Vec<(String, ApiCluster)>,
     missing: Vec<Member>,
-    /// All addresses of the missing voters refuse connections.
+    /// True if every address of the missing voters refuses connections.
     are_missing_down: bool,
 }
 
@@ -163,24 +161,6 @@ pub(super) async fn find_running(etcd: &ApiCluster, cluster_id: u64) -> Result<R
         members.push(RunningMember { name, url: member.urls[0].clone(), stream });
     }
     Ok(RunningEtcd { etcd: etcd.clone(), cluster_id, members })
-}
-
-/// Fails if a member of Oarlock answers. Its successor may have taken over the addresses in `reused`.
-pub(in crate::commands) async fn check_oarlock_stopped(
-    common: &CommonArgs,
-    reused: &[String],
-) -> Result<(), CommandError> {
-    let oarlock = ApiCluster::oarlock(common)?;
-    let urls = Vec::from_iter(oarlock.urls.iter().filter(|url| !reused.contains(url)));
-    // Any answer counts, so the id of the cluster does not matter. A silent member was frozen when it was last seen.
-    let states = join_all(urls.iter().map(|url| probe(&oarlock, 0, url))).await;
-    match states.iter().position(|state| !matches!(state, AddressState::Vacant | AddressState::Silent)) {
-        Some(at) => Err(CommandError::ConditionFailed(format!(
-            "Oarlock still runs at {}, and may have writes that the export lacks",
-            urls[at]
-        ))),
-        None => Ok(()),
-    }
 }
 
 impl RunningEtcd {

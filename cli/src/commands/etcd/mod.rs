@@ -6,7 +6,7 @@
 //! | `connection`, `queries`, `watch` | speak etcd's API, with etcd and with Oarlock |
 //! | `verify` | compare |
 //! | `follower`, `spool`, `follow` | keep Oarlock up to date with a running etcd |
-//! | `freeze`, `members`, `switch`, `scripts`, `advice` | hand over |
+//! | `freeze`, `members`, `switch`, `switch_run`, `scripts`, `advice` | hand over |
 
 #![allow(clippy::result_large_err, reason = "tonic returns `Status`, which is large, by value")]
 
@@ -23,6 +23,7 @@ mod scripts;
 mod spool;
 mod summary;
 mod switch;
+mod switch_run;
 mod users;
 mod verify;
 mod watch;
@@ -40,7 +41,6 @@ use std::process::ExitCode;
 use verify::{ComparedHistory, VerifiedSource};
 
 pub(super) use advice::with_advice;
-pub(super) use members::check_oarlock_stopped;
 
 /// Runs a verb.
 pub async fn run(common: &CommonArgs, verb: EtcdVerb) -> ExitResult {

@@ -1,4 +1,4 @@
-//! Checks that only one side takes writes, and that an export has Oarlock's last write.
+//! Checks that an export has Oarlock's last write.
 
 use crate::args::CommonArgs;
 use crate::commands::etcd::frozen_position;
@@ -6,10 +6,7 @@ use crate::commands::way_back::OarlockPosition;
 use crate::error::CommandError;
 use crate::output::{self, say};
 use serde_json::json;
-use std::io::ErrorKind;
 use std::path::Path;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 /// File beside an export's `version-2` that names its cluster and revision, for which ZooKeeper's files have no place.
 const ORIGIN_FILE: &str = "origin.json";
@@ -42,26 +39,6 @@ pub(super) async fn check_export_is_final(common: &CommonArgs, export: &Path) ->
         output::print_json(&json!({ "frozen": true, "revision": frozen.revision }));
     } else {
         say!("Oarlock is frozen at the export's revision {}", frozen.revision);
-    }
-    Ok(())
-}
-
-/// Checks that each address refuses connections. Silence proves nothing, because clients may still reach that server.
-pub(super) async fn check_stopped(common: &CommonArgs, addresses: &[String]) -> Result<(), CommandError> {
-    for address in addresses {
-        let doubt = match timeout(common.timeout, TcpStream::connect(address)).await {
-            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => continue,
-            Ok(Ok(_)) => {
-                return Err(CommandError::ConditionFailed(format!(
-                    "ZooKeeper still runs at {address}, so the files may lack writes"
-                )));
-            }
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "no answer in time".to_owned(),
-        };
-        return Err(CommandError::ConditionFailed(format!(
-            "cannot tell whether ZooKeeper has stopped at {address}: {doubt}. If that machine is off, leave it out"
-        )));
     }
     Ok(())
 }

@@ -10,7 +10,8 @@ mod summary;
 mod verify;
 
 use crate::args::{CommonArgs, ZooKeeperFilesArgs, ZooKeeperVerb};
-use crate::commands::etcd::{check_oarlock_stopped, with_advice};
+use crate::commands::etcd::with_advice;
+use crate::commands::way_back::{check_oarlock_stopped, check_stopped};
 use crate::error::{CommandError, ExitResult};
 use bytes::Bytes;
 use connection::ZnodeServer;
@@ -66,7 +67,7 @@ pub async fn run(common: &CommonArgs, verb: ZooKeeperVerb) -> ExitResult {
                 verify::run(common, &files, &servers).await?;
             } else {
                 let advise = |error| with_advice(error, IMPORT_AGAIN);
-                handover::check_stopped(common, &stopped).await.map_err(advise)?;
+                check_stopped(common, "ZooKeeper", &stopped).await.map_err(advise)?;
                 verify::run(common, &files, &servers).await.map_err(advise)?;
             }
         }

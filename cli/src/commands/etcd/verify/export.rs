@@ -13,6 +13,7 @@ use crate::args::CommonArgs;
 use crate::commands::etcd::advice::with_advice;
 use crate::commands::etcd::connection::ApiCluster;
 use crate::commands::etcd::{freeze, members};
+use crate::commands::way_back::check_oarlock_stopped;
 use crate::error::CommandError;
 use oarlock_etcd_files::{EtcdDatabase, RowChange};
 use oarlock_types::Revision;
@@ -34,7 +35,7 @@ pub(in crate::commands::etcd) async fn run(
         return compare_with_oarlock(common, &source).await.map_err(|error| with_advice(error, EXPORT_AGAIN));
     };
 
-    let stopped = members::check_oarlock_stopped(common, &etcd.urls).await;
+    let stopped = check_oarlock_stopped(common, &etcd.urls).await;
     stopped.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
     compare_with_etcd(common, &source, etcd).await.map_err(|error| with_advice(error, RESTORE_AGAIN))
 }
