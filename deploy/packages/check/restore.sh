@@ -259,12 +259,12 @@ tokens_ahead() {
 }
 
 remedy_of_full_cluster() {
-  { operator oarlock --output json doctor || true; } | jq -r '.findings[] | select(.code == "disk-full") | .remedy' |
+  { operator oarlock --output json doctor || true; } | jq -r '.findings[] | select(.code == "disk-full") | .do' |
     grep -om 1 'oarlock plan [^`]*'
 }
 
 is_full() {
-  ! operator 'head -c 300000 /dev/urandom | base64 | oarlock --timeout 5s put /filler/$RANDOM' && remedy_of_full_cluster >remedy
+  ! operator 'head -c 300000 /dev/urandom | base64 | oarlock --timeout 5s put /filler/$RANDOM -' && remedy_of_full_cluster >remedy
 }
 
 more_room() {

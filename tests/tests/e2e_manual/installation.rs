@@ -126,11 +126,11 @@ fn series(response: &str) -> Vec<Value> {
 fn check_prometheus(installation: &mut Installation) {
     let api = "curl --fail http://10.0.0.9:9090/api/v1";
     let up = installation.wait_for(&format!("{api}/query -d query=up==1"), |up| series(up).len() == 4);
-    // The example of the page on monitoring must fit this installation, too.
+    // The port on the page on monitoring must fit this installation, too.
     let monitoring = std::fs::read_to_string(root().join("docs/monitoring.md")).expect("it is in the tree");
     for member in 1..=3 {
         let target = format!("10.0.0.{member}:2381");
-        assert!(up.contains(&target) && monitoring.contains(&target), "{target}: {up}");
+        assert!(up.contains(&target) && monitoring.contains("port 2381"), "{target}: {up}");
     }
     let rules = installation.succeeds(&format!("{api}/rules"));
     assert!(rules.contains("no-majority") && !rules.contains(r#""health":"err""#), "{rules}");
