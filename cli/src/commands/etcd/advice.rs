@@ -7,7 +7,7 @@ use crate::text::shell_word;
 use std::path::PathBuf;
 
 /// Appends advice to the message of an error.
-pub(super) fn with_advice(error: CommandError, advice: &str) -> CommandError {
+pub(in crate::commands) fn with_advice(error: CommandError, advice: &str) -> CommandError {
     match error {
         CommandError::ConditionFailed(message) => {
             CommandError::ConditionFailed(format!("{message}\n{advice}"))
@@ -16,18 +16,34 @@ pub(super) fn with_advice(error: CommandError, advice: &str) -> CommandError {
     }
 }
 
+/// Adds the command that goes on to a failure of a connection or a member. Other errors name their own remedy.
+pub(super) fn advise_repeating(error: CommandError, args: &EtcdSwitchArgs) -> CommandError {
+    match error {
+        CommandError::Local(_) => with_advice(
+            error,
+            &format!("This run has not changed etcd. When the cause is gone, run: {}", same_switch(args)),
+        ),
+        other => other,
+    }
+}
+
 /// Returns the commands that finish and that undo a switch.
 pub(super) fn ways_on(args: &EtcdSwitchArgs) -> String {
     let switch = command(args, "switch");
     let ways = [
-        format!("  to finish while etcd runs: {switch}{}", flag("--stop-etcd", &args.stop_etcd)),
+        format!("  to finish while etcd runs: {}", same_switch(args)),
         format!("  to finish once all its members have stopped: {switch} --etcd-is-stopped"),
         format!("  to go back while etcd runs: {}", command(args, "cancel")),
     ];
     ways.join("\n")
 }
 
-/// Returns a verb of `oarlock etcd` with the flags that lead to both clusters.
+/// Returns the command that begins this switch again.
+fn same_switch(args: &EtcdSwitchArgs) -> String {
+    format!("{}{}", command(args, "switch"), flag("--stop-etcd", &args.stop_etcd))
+}
+
+/// Returns a verb of `oarlock etcd` with the flags that lead to both clusters, and to the load balancer.
 pub(super) fn command(args: &EtcdSwitchArgs, verb: &str) -> String {
     let EtcdServerArgs { etcd_endpoints, etcd_cacert, etcd_cert, etcd_key, etcd_user, etcd_password_file } =
         &args.etcd;
@@ -41,6 +57,7 @@ pub(super) fn command(args: &EtcdSwitchArgs, verb: &str) -> String {
         file("--etcd-key", etcd_key),
         flag("--etcd-user", etcd_user),
         file("--etcd-password-file", etcd_password_file),
+        flag("--route", &args.route),
     ];
     format!("{} etcd {verb}{}", program_with_connection(), flags.concat())
 }

@@ -3,70 +3,99 @@
 //! | after this step | takes writes | going back needs |
 //! | --- | --- | --- |
 //! | checks, and catching up | etcd | nothing |
+//! | holding the clients at the balancer | etcd, from other clients | routing them to etcd |
 //! | freezing etcd | neither | disarming this run's alarm |
 //! | sealing Oarlock; stopping etcd | neither | Oarlock's word that this attempt never opens; then disarming |
 //! | opening Oarlock | Oarlock | an export |
 
-use super::advice::{command, ways_on, with_advice};
-use super::connection::{ApiCallError, ApiCluster};
-use super::follower::{BEGIN_AGAIN, MovePair, check_users, replay_error};
-use super::freeze::{self, SwitchAlarm};
+use super::advice::{advise_repeating, ways_on, with_advice};
+use super::connection::ApiCluster;
+use super::follower::MovePair;
+use super::freeze;
 use super::members::{self, AddressState, RunningEtcd};
-use super::queries::{LeaseTimes, revision_of};
-use super::verify;
-use super::watch::ChangeFeed;
+use super::scripts::{ClientRoute, route_clients, run_in_shell};
+use super::switch_run::{SwitchRun, end_attempt};
 use crate::args::{CommonArgs, EtcdSwitchArgs};
 use crate::error::CommandError;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
 use futures::future::join_all;
-use oarlock_proto::etcd::etcdserverpb::AlarmRequest;
-use oarlock_proto::unstable::migration::ProgressResponse;
 use oarlock_proto::unstable::migration::progress_response::Phase;
-use oarlock_state::etcd_move::leases_checksum;
-use oarlock_types::Revision;
-use oarlock_types::command::Alarm;
+use oarlock_proto::unstable::migration::{ProgressRequest, ProgressResponse};
 use oarlock_types::etcd_move::EtcdMoveOp;
 use serde_json::json;
 use std::time::{Duration, Instant};
-use tokio::time::{sleep, timeout};
-use tonic::Code;
+use tokio::time::timeout;
 
-/// etcd is frozen once catching up with it takes no longer than this.
-const CLOSE_ENOUGH: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Number of tries to make the leases equal. A running `follow` may pass on an older list in between.
-const SEAL_TRIES: usize = 5;
+/// Time for which the clients wait until every member of Oarlock has learned of the opening.
+const SPREAD_TIME: Duration = Duration::from_millis(500);
+
+/// An attempt whose etcd has stopped.
+struct SealedAttempt {
+    attempt: u64,
+    /// Start of the pause in writes, if this run has begun it.
+    paused: Option<Instant>,
+}
 
 /// Lets Oarlock take etcd's place.
 pub(super) async fn run(common: &CommonArgs, args: &EtcdSwitchArgs) -> Result<(), CommandError> {
     let pair =
         MovePair { etcd: ApiCluster::etcd(common, &args.etcd)?, oarlock: ApiCluster::oarlock(common)? };
-    let progress = progress_of_move(&pair).await?;
+    let progress = progress_of_move(&pair).await.map_err(|error| advise_repeating(error, args))?;
+    let mut paused = None;
     if progress.phase() == Phase::Opened {
         pair.check_still_replaces().await?;
     } else {
-        let attempt = if args.etcd_is_stopped {
+        let sealed = if args.etcd_is_stopped {
             check_stopped(&pair, &progress).await?;
-            progress.attempt
+            SealedAttempt { attempt: progress.attempt, paused: None }
         } else {
             stop_etcd(&pair, progress, args).await?
         };
+        paused = sealed.paused;
         eprintln!("opening Oarlock");
-        let opened = pair.step(&EtcdMoveOp::Open { attempt }).await;
+        let opened = pair.step(&EtcdMoveOp::Open { attempt: sealed.attempt }).await;
         opened.map_err(|failure| with_advice(failure.into(), &ways_on(args)))?;
     }
 
-    if common.is_json() {
-        output::print_json(&json!({ "opened": true }));
-    } else {
-        say!("Oarlock is open. Send the clients there, and never start this etcd again");
+    if let Some(route) = &args.route {
+        wait_until_open_everywhere(&pair.oarlock).await;
+        let routed = route_clients(Some(route), ClientRoute::Oarlock).await;
+        routed.map_err(|error| with_advice(error, "Oarlock is open, so run that command again"))?;
     }
+    print_opened(common, args, paused.map(|began| began.elapsed()));
     Ok(())
 }
 
+/// Makes a linearizable read at each member, because one that has not applied the opening would refuse clients.
+async fn wait_until_open_everywhere(oarlock: &ApiCluster) {
+    let members = Vec::from_iter(oarlock.urls.chunks(1).filter_map(|url| oarlock.at(url).ok()));
+    // A member that is down or slow must not hold up the clients.
+    let _ = timeout(SPREAD_TIME, join_all(members.iter().map(|one| one.call_once(ProgressRequest {})))).await;
+}
+
+fn print_opened(common: &CommonArgs, args: &EtcdSwitchArgs, pause: Option<Duration>) {
+    if common.is_json() {
+        let paused_ms = pause.map(|pause| pause.as_millis() as u64);
+        return output::print_json(&json!({ "opened": true, "paused_ms": paused_ms }));
+    }
+
+    if let Some(pause) = pause {
+        eprintln!("writes have paused for {:.1} s", pause.as_secs_f64());
+    }
+    if args.route.is_some() {
+        say!("Oarlock is open, and has the clients. Never start this etcd again");
+    } else {
+        say!("Oarlock is open. Send the clients there, and never start this etcd again");
+    }
+}
+
 /// Lets etcd take writes again, unless Oarlock has opened.
-pub(super) async fn cancel(common: &CommonArgs, etcd: ApiCluster) -> Result<(), CommandError> {
+pub(super) async fn cancel(
+    common: &CommonArgs,
+    etcd: ApiCluster,
+    route: Option<&str>,
+) -> Result<(), CommandError> {
     let pair = MovePair { etcd, oarlock: ApiCluster::oarlock(common)? };
     let unknown = "Only the cluster that follows etcd knows whether it has opened. If it is lost, and has never served a \
                    client, stop its members for good, and run `etcdctl alarm disarm`";
@@ -82,6 +111,7 @@ pub(super) async fn cancel(common: &CommonArgs, etcd: ApiCluster) -> Result<(), 
         .await
         .map_err(|error| with_advice(error, "Going back needs the old etcd running"))?;
     end_attempt(&pair).await?;
+    route_clients(route, ClientRoute::Etcd).await?;
     freeze::report_thawed(common, &pair.etcd).await
 }
 
@@ -94,20 +124,6 @@ async fn progress_of_move(pair: &MovePair) -> Result<ProgressResponse, CommandEr
         )));
     }
     Ok(progress)
-}
-
-/// Ends the present attempt in Oarlock's log, and only then disarms the alarms of all ended attempts.
-async fn end_attempt(pair: &MovePair) -> Result<(), CommandError> {
-    let cluster_id = pair.oarlock.header().await?.cluster_id;
-    pair.step(&EtcdMoveOp::Cancel).await?;
-    let present = pair.oarlock.progress().await?.attempt;
-
-    for number in pair.etcd.alarms().await? {
-        if SwitchAlarm(number).attempt_of(cluster_id).is_some_and(|attempt| attempt < present) {
-            pair.etcd.thaw(number).await?;
-        }
-    }
-    Ok(())
 }
 
 /// Checks the operator's word that etcd has stopped, as far as that is possible.
@@ -132,28 +148,28 @@ async fn check_stopped(pair: &MovePair, progress: &ProgressResponse) -> Result<(
     }
 }
 
-/// Freezes etcd, seals Oarlock, and waits until etcd has stopped. Returns the attempt of the seal.
+/// Freezes etcd, seals Oarlock, and waits until etcd has stopped.
 async fn stop_etcd(
     pair: &MovePair,
     progress: ProgressResponse,
     args: &EtcdSwitchArgs,
-) -> Result<u64, CommandError> {
-    let applied = Revision(progress.revision);
-    let feed = ChangeFeed::after(&pair.etcd, applied);
-    let mut run = SwitchRun { pair, args, progress, feed, applied, has_sent_seal: false };
+) -> Result<SealedAttempt, CommandError> {
+    let mut run = SwitchRun::new(pair, args, progress);
     let (alarm, members) = match run.prepare().await {
         Ok(prepared) => prepared,
         Err(error) => return Err(run.mention_earlier_run(error).await),
     };
 
-    // The advice comes first, for a run that is killed. No interrupt abandons the call, or its alarm could come late.
+    // The advice comes first, for a run that is killed. No interrupt abandons the route or the alarm, which could then come late.
     let stop = StopSignal::listen()?;
     eprintln!("freezing etcd. If this is interrupted:\n{}", ways_on(args));
-    let sealed = match pair.etcd.freeze(alarm.0).await {
-        Ok(()) => stop.run_unless_stopped("taking etcd's last changes", run.seal()).await,
-        Err(failure) => Err(failure.into()),
+    let paused = Some(Instant::now());
+    let sealing = async {
+        route_clients(args.route.as_deref(), ClientRoute::Neither).await?;
+        pair.etcd.freeze(alarm.0).await?;
+        stop.run_unless_stopped("taking etcd's last changes", run.seal()).await
     };
-    if let Err(error) = sealed {
+    if let Err(error) = sealing.await {
         return Err(run.go_back(alarm, error).await);
     }
 
@@ -175,7 +191,7 @@ async fn stop_etcd(
         }
     };
     match stopped {
-        Ok(()) => Ok(run.progress.attempt),
+        Ok(()) => Ok(SealedAttempt { attempt: run.progress.attempt, paused }),
         Err(error) => Err(run.go_back(alarm, error).await),
     }
 }
@@ -183,10 +199,7 @@ async fn stop_etcd(
 /// Runs the operator's command. Fails only if that has failed, and has stopped no member.
 async fn run_stop_command(command: &str, members: &RunningEtcd) -> Result<(), CommandError> {
     eprintln!("stopping etcd");
-    let mut shell = tokio::process::Command::new("sh");
-    shell.args(["-c", command]).stdout(std::io::stderr()).kill_on_drop(true);
-    let status =
-        shell.status().await.map_err(|error| CommandError::Local(format!("cannot run sh: {error}")))?;
+    let status = run_in_shell(command).await?;
     if status.success() {
         return Ok(());
     }
@@ -198,207 +211,4 @@ async fn run_stop_command(command: &str, members: &RunningEtcd) -> Result<(), Co
     }
     eprintln!("warning: {failure}. Stop any remaining members yourself");
     Ok(())
-}
-
-/// State of an attempt to switch, up to the seal.
-struct SwitchRun<'a> {
-    pair: &'a MovePair,
-    args: &'a EtcdSwitchArgs,
-    progress: ProgressResponse,
-    feed: ChangeFeed,
-    /// A revision that Oarlock has reached.
-    applied: Revision,
-    /// Oarlock may rely on this run's alarm.
-    has_sent_seal: bool,
-}
-
-impl SwitchRun<'_> {
-    /// Does all that is possible while etcd still takes writes.
-    async fn prepare(&mut self) -> Result<(SwitchAlarm, RunningEtcd), CommandError> {
-        let MovePair { etcd, oarlock } = self.pair;
-        self.pair.check_source(&self.progress).await?;
-        self.pair.unseal_if_users_differ(&self.progress, etcd.users_checksum().await?).await?;
-        // This step changes nothing, but needs the role root and free space.
-        self.pair.step(&EtcdMoveOp::Replay(Vec::new())).await?;
-
-        // Another cluster may have taken etcd's place already.
-        let cluster_id = oarlock.header().await?.cluster_id;
-        let is_own = |number: u64| {
-            SwitchAlarm(number).attempt_of(cluster_id).is_some() || number == Alarm::FREEZE.node.get()
-        };
-        let alarms = etcd.own_alarms(is_own).await?;
-
-        // An earlier seal is stale if somebody has disarmed etcd since.
-        let is_of_attempt =
-            |number: &u64| SwitchAlarm(*number).attempt_of(cluster_id) == Some(self.progress.attempt);
-        let is_resumed = alarms.iter().any(is_of_attempt);
-        if self.progress.phase() == Phase::Sealed && !is_resumed {
-            self.pair.step(&EtcdMoveOp::Cancel).await?;
-            self.progress = oarlock.progress().await?;
-        }
-
-        eprintln!("catching up with etcd");
-        self.catch_up().await?;
-        // The run that has frozen etcd has compared the keys, and clients are waiting.
-        if !is_resumed {
-            self.check_keys().await?;
-        }
-
-        self.pair.update_leases().await?;
-        let members = members::find_running(etcd, self.progress.etcd_cluster_id).await?;
-        while self.catch_up().await? > CLOSE_ENOUGH {}
-        Ok((SwitchAlarm::draw(cluster_id, self.progress.attempt), members))
-    }
-
-    /// Replays all writes that etcd has acknowledged so far. Returns the time that it took.
-    async fn catch_up(&mut self) -> Result<Duration, CommandError> {
-        let target = self.pair.etcd.revision().await?;
-        if target < self.applied {
-            return Err(CommandError::ConditionFailed(format!(
-                "Oarlock is at revision {}, and etcd only at {target}, so one of them was recovered. {BEGIN_AGAIN}",
-                self.applied
-            )));
-        }
-
-        let began = Instant::now();
-        let time_limit = self.pair.etcd.timeout;
-        let mut advanced = began;
-        while self.applied < target {
-            match timeout(time_limit, self.feed.next()).await {
-                Ok(Ok(changes)) => {
-                    self.pair.replay(&changes, &mut self.applied).await.map_err(replay_error)?;
-                    advanced = Instant::now();
-                }
-                Ok(Err(failure)) => self.resume_feed(failure, advanced.elapsed() < time_limit).await?,
-                Err(_) => {
-                    return Err(CommandError::Local(format!(
-                        "etcd does not send its changes up to revision {target}"
-                    )));
-                }
-            }
-        }
-        Ok(began.elapsed())
-    }
-
-    /// Continues from Oarlock's present revision. A running `follow` may still have changes that etcd has compacted.
-    async fn resume_feed(&mut self, failure: ApiCallError, has_time: bool) -> Result<(), CommandError> {
-        sleep(LOOK_EVERY).await;
-        let own = self.pair.oarlock.revision().await?;
-        let may_pass = failure.is_passing() || failure.is_compacted();
-        if own == self.applied && !(may_pass && has_time) {
-            return Err(replay_error(failure));
-        }
-        self.applied = own;
-        self.feed = ChangeFeed::after(&self.pair.etcd, own);
-        Ok(())
-    }
-
-    /// Compares all keys. Equal revisions prove nothing if etcd was restored meanwhile, or its members differ.
-    async fn check_keys(&mut self) -> Result<(), CommandError> {
-        if let Some(difference) = verify::first_differing_key(self.pair, self.applied).await? {
-            return Err(CommandError::ConditionFailed(format!(
-                "Oarlock differs from etcd: {difference}. {BEGIN_AGAIN}"
-            )));
-        }
-
-        // A running `follow` has gone ahead meanwhile.
-        self.applied = self.pair.oarlock.revision().await?;
-        self.feed = ChangeFeed::after(&self.pair.etcd, self.applied);
-        Ok(())
-    }
-
-    /// Makes Oarlock equal to the frozen etcd, and lets its state confirm that.
-    async fn seal(&mut self) -> Result<(), CommandError> {
-        self.catch_up().await?;
-        let (leases, checksum) = tokio::join!(self.frozen_leases(), self.pair.etcd.users_checksum());
-        check_users(&self.progress, checksum?)?;
-        let leases = leases?;
-
-        let leases_checksum = leases_checksum(leases.clone());
-        let seal =
-            EtcdMoveOp::Seal { attempt: self.progress.attempt, revision: self.applied, leases_checksum };
-        let mut tries = 0;
-        loop {
-            self.pair.replace_leases(&self.pair.own_leases().await?, &leases).await?;
-            self.has_sent_seal = true;
-            tries += 1;
-            match self.pair.step(&seal).await {
-                Err(failure) if failure.code == Code::FailedPrecondition && tries < SEAL_TRIES => {}
-                result => return Ok(result.map(drop)?),
-            }
-        }
-    }
-
-    /// Reads every time to live anew, because a client may have used the id of a lease again.
-    async fn frozen_leases(&self) -> Result<LeaseTimes, CommandError> {
-        let mut known = LeaseTimes::new();
-        for _ in 0..SEAL_TRIES {
-            known = self.pair.etcd.leases(&known).await?;
-            // No lease ends any more. The leader, which tells the times, may not have applied the last grant yet.
-            if known.values().all(|ttl_ms| *ttl_ms > 0) {
-                return Ok(known);
-            }
-            known.retain(|_, ttl_ms| *ttl_ms > 0);
-            sleep(LOOK_EVERY).await;
-        }
-        Err(CommandError::Local("the members of etcd do not agree about their leases".into()))
-    }
-
-    /// Waits until etcd differs from the seal. Errors mean nothing, because etcd is being stopped.
-    async fn notice_change(&self, alarm: SwitchAlarm) -> CommandError {
-        loop {
-            sleep(LOOK_EVERY).await;
-            let checksum = self.pair.etcd.users_checksum().await;
-            let Ok(listed) = self.pair.etcd.call(AlarmRequest::default()).await else { continue };
-            // etcd 3.4 lists its alarms without a header.
-            let Ok(header) = self.pair.etcd.header().await else { continue };
-            // The operator's command may have led etcd's addresses to Oarlock already.
-            if header.cluster_id != self.progress.etcd_cluster_id {
-                continue;
-            }
-
-            let has_both_alarms =
-                listed.alarms.iter().filter(|listed| listed.member_id == alarm.0).count() == 2;
-            if !has_both_alarms || revision_of(header.revision) > self.applied {
-                return CommandError::ConditionFailed("somebody has disarmed etcd's alarm".into());
-            }
-            if let Ok(checksum) = checksum
-                && let Err(error) = check_users(&self.progress, checksum)
-            {
-                return error;
-            }
-        }
-    }
-
-    /// Adds advice to an error before the freeze, if an interrupted run has left a seal or an alarm.
-    async fn mention_earlier_run(&self, error: CommandError) -> CommandError {
-        let present = self.pair.oarlock.progress().await.unwrap_or(self.progress);
-        if present.phase() == Phase::Sealed {
-            return with_advice(error, &ways_on(self.args));
-        }
-        match self.pair.etcd.call_once(AlarmRequest::default()).await {
-            Ok(listed) if listed.alarms.iter().any(|alarm| freeze::is_of_move(alarm.member_id)) => {
-                with_advice(
-                    error,
-                    &format!("etcd is still frozen. To go back, first run: {}", command(self.args, "cancel")),
-                )
-            }
-            Ok(_) | Err(_) => error,
-        }
-    }
-
-    /// Ends the freeze after an error, and adds to its message what holds now.
-    async fn go_back(&self, alarm: SwitchAlarm, error: CommandError) -> CommandError {
-        let etcd = &self.pair.etcd;
-        let disarmed = if self.has_sent_seal {
-            end_attempt(self.pair).await
-        } else {
-            // No seal relies on this alarm, so etcd need not wait for an Oarlock that has failed.
-            etcd.thaw(alarm.0).await.map_err(CommandError::from)
-        };
-        if disarmed.is_ok() && etcd.alarms().await.is_ok_and(|alarms| alarms.is_empty()) {
-            return with_advice(error, "The switch is cancelled, and etcd takes writes again");
-        }
-        with_advice(error, &format!("etcd may still be frozen.\n{}", ways_on(self.args)))
-    }
 }
