@@ -131,6 +131,7 @@ test-optimized: test-programs #t the quick tests, with the optimized server
 
 GO_CLIENT_TESTS := ./client/go/internal/test.sh
 PYTHON_CLIENT_TESTS := python3 -B -m unittest discover -s client/python/tests -t client/python
+SOAK_CHECK_TESTS := python3 -B -m unittest discover -s tests/clients/soak -t tests/clients
 ZOOKEEPER_SUITES := ./tests/conformance/zookeeper/run_suites.py
 BOUNDS = ./tests/bounds/run.sh --server $(TEST_PROGRAMS)/oarlockd
 RUN_IGNORED = OARLOCK_PREVIOUS=$$(./deploy/previous.sh) $(DEV_BIN)/run-tests $(1) $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json
@@ -143,6 +144,7 @@ test-rest: setup-tests test-programs previous
 	  --also "$(ZOOKEEPER_SUITES) --quick $(TEST_PROGRAMS)" \
 	  --also "./tests/clients/run.py $(TEST_PROGRAMS)" \
 	  --also "$(BOUNDS) --sample ci --seed 3 --untimed" \
+	  --also "$(SOAK_CHECK_TESTS)" \
 	  --also "$(GO_CLIENT_TESTS)" \
 	  --also "$(PYTHON_CLIENT_TESTS)"
 
@@ -166,7 +168,7 @@ endif
 
 # These suites run without `run-tests`, which would choose the seed for their members' `--runtime`.
 NEW_SEED := $(shell date +%s)
-SEEDED := flipped-bits test-clients console findings soak-clients soak-workers
+SEEDED := flipped-bits test-clients console findings soak-clients soak-workers deployments
 $(SEEDED): export TEST_SEED ?= $(NEW_SEED)
 $(SEEDED): seed
 seed:
@@ -254,7 +256,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 
 NIGHTLY := check-clone check-packages year compat site console test-all test-long test-optimized conformance findings offline recovery planted \
   fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=20" soak-clients \
-  soak-workers outbox half-alive mistakes flipped-bits bounds places etcd-move "controls MINUTES=30"
+  soak-workers deployments outbox half-alive mistakes flipped-bits bounds places etcd-move "controls MINUTES=30"
 nightly-parts:
 	@printf '%s\n' $(NIGHTLY)
 
@@ -356,13 +358,18 @@ soak: setup-tests #t the simulator and real servers under faults for hours: make
 setup-soak: setup
 	@./deploy/setup.sh --clients
 	$(BUILD) $(SERVED) --bin client-driver
-	cd tests/clients && python3 -B -m unittest --quiet soak.test_checks
+	$(SOAK_CHECK_TESTS)
 
 soak-clients: setup-soak #t the clients for Rust, Go and Python compete for locks and shards under faults: make soak-clients MINUTES=10
 	cd tests/clients && python3 -B -m soak.competition $(BIN) --minutes $(or $(MINUTES),10)
 
 soak-workers: setup-soak #t gunicorn and 1,000 goroutines hold locks while members are killed: make soak-workers MINUTES=10
 	cd tests/clients && python3 -B -m soak.workers $(BIN) --minutes $(or $(MINUTES),10)
+
+deployments: setup-soak #t an application on each library through 200 deployments and an outage; or one part: make deployments ONLY=outage
+	cd tests/clients && failed=0 && for part in $(or $(ONLY),deployments outage idle_workers frozen_member); do \
+	  python3 -B -m soak.$$part $(BIN) || failed=1; \
+	done; exit $$failed
 
 half-alive: setup-tests previous #t long faults on one member, with all kinds of clients at it; or some: make half-alive ONLY="'frozen/*'"
 	@./deploy/setup.sh --clients

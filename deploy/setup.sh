@@ -254,9 +254,10 @@ if [ "${1:-}" = --check-packages ]; then
 fi
 if [ "${1:-}" = --tests ] || [ "${1:-}" = --clients ]; then
   folder="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/python-gevent"
-  if ! "$folder/bin/python" -c 'import gunicorn.workers.ggevent, opentelemetry.sdk, xxhash' >/dev/null 2>&1; then
+  if ! "$folder/bin/python" -c 'import gunicorn.workers.ggevent, opentelemetry.sdk, pytest, xxhash' >/dev/null 2>&1; then
     python3 -m venv --clear "$folder"
-    "$folder/bin/pip" install --quiet --disable-pip-version-check gevent==26.9.0 'gunicorn[gevent]==27.0.1' opentelemetry-sdk==1.45.2 xxhash==4.1.0
+    "$folder/bin/pip" install --quiet --disable-pip-version-check gevent==26.9.0 'gunicorn[gevent]==27.0.1' opentelemetry-sdk==1.45.2 \
+      pytest==9.2.0 xxhash==4.1.0
   fi
 fi
 if [ "${1:-}" = --findings ]; then

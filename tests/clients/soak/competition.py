@@ -11,16 +11,14 @@ import sys
 import time
 from collections import Counter, defaultdict
 
-from suite import drivers
 from suite.actor import Actor, describe
 from suite.invariant import Hold
-from suite.places import Place
-from suite.play import Play, Stage, encode
+from suite.play import Play, encode
 from suite.trace import Json, ScenarioFailure, eventually, expect, now
 
 from . import faults
 from .checks import DIGITS, Addition, WriteOutcome, check_exactly_once, check_fencing, check_tokens
-from .command_line import argument_parser, run_and_judge
+from .command_line import drivers_parser, run_and_judge, stage_for
 from .faults import ClusterWithFaults, PeerNetwork
 
 # Timeout of sessions and of calls, in seconds.
@@ -191,12 +189,11 @@ def name_in_driver(hold: Hold) -> str:
 
 
 async def compete(cluster: ClusterWithFaults, arguments: argparse.Namespace) -> list[str]:
-    chosen = arguments.driver or drivers.MAIN_DRIVERS
-    prepared = {name: drivers.prepare(name, cluster.programs, arguments.checkout.resolve(), cluster.folder) for name in chosen}
+    stage = stage_for(cluster, arguments)
     peers = PeerNetwork(list(cluster.members.values()))
     await peers.open()
     await asyncio.to_thread(cluster.start)
-    play = Play(Stage(Place(cluster), prepared, asyncio.Semaphore(), arguments.seed, None), "", 0)
+    play = Play(stage, "", 0)
     competition = Competition(play, cluster, peers, arguments.seed)
     problems = []
     try:
@@ -214,8 +211,8 @@ async def compete(cluster: ClusterWithFaults, arguments: argparse.Namespace) -> 
 
 
 def main() -> int:
-    parser = argument_parser(__doc__)
-    parser.add_argument("--driver", action="append", choices=drivers.ALL_DRIVERS, help="may be repeated; default: all but gevent")
+    parser = drivers_parser(__doc__)
+    parser.add_argument("--minutes", type=float, default=10, help="default: 10")
     return run_and_judge(compete, parser.parse_args())
 
 

@@ -185,4 +185,6 @@ async def hold_locks(cluster: ClusterWithFaults, arguments: argparse.Namespace) 
 
 
 if __name__ == "__main__":
-    sys.exit(run_and_judge(hold_locks, argument_parser(__doc__).parse_args()))
+    parser = argument_parser(__doc__)
+    parser.add_argument("--minutes", type=float, default=10, help="default: 10")
+    sys.exit(run_and_judge(hold_locks, parser.parse_args()))

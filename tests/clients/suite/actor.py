@@ -15,6 +15,8 @@ from .proxy import Network
 from .trace import Json, ScenarioFailure, Trace, eventually, expect, now, within_step
 
 ACQUIRING_CALLS = {"lock", "read_lock", "write_lock", "semaphore", "campaign"}
+# The calls that run the driver's work, and the fields that together name what it holds.
+RESOURCE_FIELDS = {"join_pool": ["pool"], "lead": ["name"], "work": ["queue"], "once": ["name", "slot"]}
 # The name of the lock or election, unless a call gives another.
 LOCK = "/lock"
 # Words by which an operator finds each kind of change in a log.
@@ -103,8 +105,10 @@ class Actor:
         self._prefix = prefix
         self._calls: list[Call] = []
         self._hold_by_name: dict[str, Hold] = {}
-        self._pool_by_member: dict[str, str] = {}
+        self._resource_by_name: dict[str, str] = {}
+        self._running_work: set[str] = set()
         self._is_killed = False
+        self._may_exit = False
         self._readers = asyncio.gather(self._read_output(), self._read_log())
 
     def call(self, call: str, as_: str | None = None, **fields: Any) -> Call:
@@ -115,8 +119,8 @@ class Actor:
         self._calls.append(sent)
         if as_ and call in ACQUIRING_CALLS:
             sent.hold = self._add_hold(as_, Hold.requested_by(f"{self.name}'s {as_}", request))
-        if as_ and call == "join_pool":
-            self._pool_by_member[as_] = request["pool"]
+        if as_ and call in RESOURCE_FIELDS:
+            self._resource_by_name[as_] = "/".join(request[field] for field in RESOURCE_FIELDS[call])
         if self._process.returncode is not None:
             raise ScenarioFailure(f"the driver of {self.name} has exited")
         # The paths in `connect` are files.
@@ -155,6 +159,11 @@ class Actor:
 
         await eventually(has_read, f"a response to {self.name}")
 
+    def resource_of(self, hold: str) -> str:
+        """Returns the shard, election, item or run that a work holds. Its name is the same in every actor."""
+        call, slash, part = hold.partition("/")
+        return self._resource_by_name[call] + slash + part
+
     def printed(self, notice: str, hold: str | None = None) -> list[Json]:
         return [line for line in self.notices if line["notice"] == notice and hold in (None, line["hold"])]
 
@@ -165,6 +174,20 @@ class Actor:
             return self.printed(notice, hold)[number - 1 :]
 
         return (await eventually(find, f"{self.name}'s notice {notice} of {hold}"))[0]
+
+    async def finishes(self, hold: str, number: int = 1) -> None:
+        """Waits for the end of a work, and expects that its hold was valid and its writes succeeded until then."""
+        stopped = await self.notice("stopped", hold, number)
+        expect(not stopped["cause"] and not stopped["error"], f"{self.name} finishes {hold}; got {describe(stopped)}")
+
+    async def reports(self, **expected: bool) -> None:
+        """Waits until `health` has these fields."""
+
+        async def has_fields() -> bool:
+            health = await self.call("health").returns()
+            return all(health[field] == value for field, value in expected.items())
+
+        await eventually(has_fields, f"{expected} in {self.name}'s health")
 
     async def changes_cluster(self, *kinds: str) -> None:
         """Waits until the library has reported as many changes of its cluster, and expects these kinds and a warning."""
@@ -208,17 +231,27 @@ class Actor:
         self._trace.add(self.name, "is resumed")
         self._process.send_signal(signal.SIGCONT)
 
+    def terminate(self) -> None:
+        self._trace.add(self.name, "gets SIGTERM")
+        self._may_exit = True
+        self._process.terminate()
+
+    async def exit_code(self) -> int:
+        """Waits until the process has ended, and its output is read."""
+        await within_step(asyncio.shield(self._readers), f"the end of {self.name}'s output")
+        return await self._process.wait()
+
     async def kill(self) -> None:
         """Ends the process, and reads the rest of its output."""
         if not self._is_killed:
             self._is_killed = True
+            self._may_exit = True
             with contextlib.suppress(ProcessLookupError):
                 self._process.kill()
             # A driver that is the child of another program ends with its input.
             assert self._process.stdin
             self._process.stdin.close()
-        await within_step(asyncio.shield(self._readers), f"the end of {self.name}'s output")
-        await self._process.wait()
+        await self.exit_code()
 
     def _add_hold(self, name: str, hold: Hold) -> Hold:
         self._hold_by_name[name] = hold
@@ -244,7 +277,7 @@ class Actor:
                     self._take_answer(message)
             except (ValueError, LookupError, TypeError, asyncio.InvalidStateError) as error:
                 self.problems.append(f"{self.name} printed {line!r:.200}, which breaks the protocol: {error!r}")
-        if not self._is_killed:
+        if not self._may_exit:
             self.problems.append(f"the driver of {self.name} has exited")
         for call in self._calls:
             if not call.answered.done():
@@ -276,10 +309,12 @@ class Actor:
         self._trace.add(self.name, f"! {describe(notice).removeprefix('notice=')}")
         self.notices.append(notice)
         if notice["notice"] == "started":
-            if len(self.printed("started", name)) > len(self.printed("stopped", name)) + 1:
+            if name in self._running_work:
                 self.problems.append(f"{self.name} works twice at once on {name}")
-            member, shard = name.split("/")
-            resource = f"{self._pool_by_member[member]}/{shard}"
+            self._running_work.add(name)
+            resource = self.resource_of(name)
             self._add_hold(name, Hold(f"{self.name}'s {name}", resource, token=notice["token"], granted_at=notice["at"]))
+        elif notice["notice"] == "stopped":
+            self._running_work.discard(name)
         elif notice["notice"] == "lost":
             self._hold_by_name[name].record_end(notice["at"])

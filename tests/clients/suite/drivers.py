@@ -1,15 +1,19 @@
 """Finds and builds the drivers."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
+import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from . import CHECKOUT
 
 SOURCES = CHECKOUT / "tests/clients/drivers"
+# Programs of users that a driver cannot stand for.
+PROGRAMS = CHECKOUT / "tests/clients/programs"
 # The folder into which deploy/setup.sh installs what Debian lacks.
 INSTALLED = Path(os.environ.get("OARLOCK_SERVERS", Path.home() / ".cache/oarlock/servers"))
 
@@ -54,11 +58,25 @@ def prepare(name: str, programs: Path, checkout: Path, scratch: Path) -> Driver:
     return Driver(name, [str(interpreter), str(sources / "python/driver.py"), mode], environment)
 
 
-def build_go(module: Path, scratch: Path) -> Path:
+def prepare_previous_python(scratch: Path) -> Driver:
+    """Returns the previous release's blocking driver for Python, with that release's library. Both come from git's history."""
+    (commit,) = re.findall(r"(?m)^commit=(\w+)", (CHECKOUT / "deploy/previous.sh").read_text())
+    command = ["git", "archive", commit, "client/python/src", "tests/clients/drivers/python"]
+    archive = subprocess.run(command, cwd=CHECKOUT, stdout=subprocess.PIPE, check=True).stdout
+    copy = Path(tempfile.mkdtemp(dir=scratch))
+    subprocess.run(["tar", "-x"], cwd=copy, input=archive, check=True)
+    return prepare(PYTHON, copy, copy, scratch)
+
+
+def find_go() -> str:
     go = shutil.which("go", path=f"{INSTALLED / 'go-1.26/bin'}:{os.environ['PATH']}")
     if not go:
         raise MissingRequirement("go", "Go is not installed")
+    return go
+
+
+def build_go(module: Path, scratch: Path) -> Path:
     program = scratch / f"{module.name}-program"
-    command = [go, "build", "-buildvcs=false", "-o", str(program), "."]
+    command = [find_go(), "build", "-buildvcs=false", "-o", str(program), "."]
     subprocess.run(command, cwd=module, check=True)
     return program

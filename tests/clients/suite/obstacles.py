@@ -32,7 +32,7 @@ class Balancer:
         self._file.write_text(f"""
             global
                 nbthread 1
-                maxconn 400
+                maxconn 2000
             defaults
                 timeout connect 30s
                 timeout check 30s
@@ -53,6 +53,13 @@ class Balancer:
             check_port = (member.metrics_url or member.url).rpartition(":")[2]
             role = "backup" if member in backups else ""
             lines.append(f"server {member.name} {HOST}:{member.port} check port {check_port} inter 1s fall 2 rise 1 {role}")
+        return cls(folder, "\n".join(lines))
+
+    @classmethod
+    def with_default_checks(cls, folder: Path, members: Sequence[Member]) -> "Balancer":
+        """Returns a balancer in TCP mode that needs about 12 s to notice a frozen member, as with HAProxy's defaults."""
+        lines = ["backend members", "balance roundrobin", "option httpchk GET /readyz", "timeout check 2s"]
+        lines += [f"server {member.name} {HOST}:{member.port} check" for member in members]
         return cls(folder, "\n".join(lines))
 
     @classmethod

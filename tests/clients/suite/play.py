@@ -84,21 +84,30 @@ class Play:
         self.place = stage.place
         self.cluster = stage.place.cluster
         self.available_drivers = list(stage.drivers)
+        self.drivers = stage.drivers
         self.random = random.Random(stage.seed)
         self.trace = Trace()
         # The role `application` may use names below /app/.
         self.prefix = f"/app/{number}/"
         self.service = f"service-{number}"
+        self.job = f"app/job-{number}"
         # The kinds of changes of their cluster that clients may report. Any other fails the play.
         self.allowed_changes: set[str] = set()
         self._stage = stage
         self._actors: list[Actor] = []
 
-    async def actor(self, name: str, driver: str | None = None, servers: Sequence[Server] = (), **settings: Any) -> Actor:
+    async def actor(
+        self, name: str, driver: str | Driver | None = None, servers: Sequence[Server] = (), **settings: Any
+    ) -> Actor:
         """Starts a client that reaches `servers`, or those of the place, through proxies. `settings` are fields of `connect`."""
         network = await self.network(name, servers)
         defaults = {"endpoints": self.place.endpoints(network), **self.cluster.login()}
         return await self.start_driver(name, network, defaults | settings, driver)
+
+    async def direct_actor(self, name: str, **settings: Any) -> Actor:
+        """Starts a client without proxies, which would cost a long run most of its processor time."""
+        endpoints = [member.url for member in self.cluster.members.values()]
+        return await self.start_driver(name, Network(self.trace, name, []), {"endpoints": endpoints} | settings)
 
     async def network(self, client: str, servers: Sequence[Server] = ()) -> Network:
         network = self.place.network(self.trace, client, servers or self.place.servers())
@@ -106,10 +115,10 @@ class Play:
         return network
 
     async def start_driver(
-        self, name: str, network: Network, settings: Json, driver: str | None = None, parent: Sequence[str] = ()
+        self, name: str, network: Network, settings: Json, driver: str | Driver | None = None, parent: Sequence[str] = ()
     ) -> Actor:
         """Starts a client that has only `settings` to find its cluster. `parent` is a command that runs the driver."""
-        program = self._stage.drivers[driver or self.driver]
+        program = driver if isinstance(driver, Driver) else self.drivers[driver or self.driver]
         command = [*self.place.launcher(), *parent, *program.command]
         inherited = {key: value for key, value in os.environ.items() if not key.startswith("OARLOCK_")}
         async with self._stage.starting:
@@ -177,6 +186,12 @@ class Play:
     async def record(self, key: str, cluster: Cluster | None = None) -> Json | None:
         response = await (cluster or self.cluster).request("/v1/api/Kv/Range", {"range": {"key": encode(self.path(key))}})
         return next(iter(response.get("records", [])), None)
+
+    async def keys(self, prefix: str) -> list[str]:
+        """Returns the keys below a prefix that ends with a slash, without the prefix."""
+        start = self.path(prefix)
+        response = await self.api("Kv/Range", range={"key": encode(start), "range_end": encode(start[:-1] + "0")})
+        return [base64.b64decode(record["key"]).decode().removeprefix(start) for record in response.get("records", [])]
 
     async def claims(self, name: str = LOCK) -> tuple[list[Json], list[Json]]:
         """Returns the claims of a lock's holders, and those of its waiters."""
