@@ -6,7 +6,11 @@
 //
 // The connection spreads its calls over the instances that are passing or warning, in proportion to their weights. To use another
 // policy, pass grpc.WithDisableServiceConfig and grpc.WithDefaultServiceConfig. Instances with the weight zero get calls only
-// if there are no others. While Oarlock is unreachable, the connection keeps the instances that it knows.
+// if there are no others.
+//
+// While Oarlock is unreachable, the connection keeps the instances that it knows, also after it was idle. For that, the client
+// follows each service until the client is closed. If the sessions of all instances expire, the connection keeps using those that
+// accept connections; see [oarlock.Service.Expired].
 //
 // The target "oarlock:///web?tag=stable" uses only instances with that tag. With several tags, they must have all.
 //
@@ -19,7 +23,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/resolver"
@@ -35,6 +41,8 @@ const (
 	weighted   = `{"loadBalancingConfig": [{"` + weightedPolicy + `": {}}]}`
 	pickFirst  = `{"loadBalancingConfig": [{"pick_first": {}}]}`
 	retryPause = time.Second
+	// probeTimeout is the time within which an expired instance must accept a connection.
+	probeTimeout = 5 * time.Second
 )
 
 // NewBuilder returns a builder for grpc.WithResolvers or [resolver.Register]. The client must stay open while connections use it.
@@ -44,7 +52,7 @@ type builder struct{ client *oarlock.Client }
 
 func (builder) Scheme() string { return Scheme }
 
-func (b builder) Build(target resolver.Target, conn resolver.ClientConn, _ resolver.BuildOptions) (resolver.Resolver, error) {
+func (b builder) Build(target resolver.Target, conn resolver.ClientConn, options resolver.BuildOptions) (resolver.Resolver, error) {
 	if target.URL.Host != "" || target.Endpoint() == "" {
 		return nil, fmt.Errorf("grpcresolver: the target %q must have the form oarlock:///SERVICE, with three slashes", target.URL.String())
 	}
@@ -54,8 +62,23 @@ func (b builder) Build(target resolver.Target, conn resolver.ClientConn, _ resol
 			slog.Warn("grpcresolver: ignoring a parameter; only tag is supported", "target", target.URL.String(), "parameter", name)
 		}
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &serviceResolver{client: b.client, service: target.Endpoint(), tags: query["tag"], conn: conn, cancel: cancel, done: make(chan struct{})}
+	r := &serviceResolver{
+		client:       b.client,
+		service:      target.Endpoint(),
+		tags:         query["tag"],
+		conn:         conn,
+		dial:         options.Dialer,
+		disconnected: make(chan struct{}, 1),
+		cancel:       cancel,
+		done:         make(chan struct{}),
+	}
+	if r.dial == nil {
+		r.dial = func(ctx context.Context, address string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", address)
+		}
+	}
 	go r.run(ctx)
 	return r, nil
 }
@@ -66,12 +89,20 @@ type serviceResolver struct {
 	service string
 	tags    []string
 	conn    resolver.ClientConn
-	cancel  context.CancelFunc
-	done    chan struct{}
+	dial    func(context.Context, string) (net.Conn, error)
+	// disconnected gets a value when gRPC has lost a connection, or cannot make one.
+	disconnected chan struct{}
+	cancel       context.CancelFunc
+	done         chan struct{}
 }
 
-// ResolveNow does nothing, because the cluster pushes every change.
-func (*serviceResolver) ResolveNow(resolver.ResolveNowOptions) {}
+// ResolveNow makes the resolver probe the expired instances that it uses. The cluster pushes all other changes.
+func (r *serviceResolver) ResolveNow(resolver.ResolveNowOptions) {
+	select {
+	case r.disconnected <- struct{}{}:
+	default:
+	}
+}
 
 func (r *serviceResolver) Close() {
 	r.cancel()
@@ -98,29 +129,77 @@ func (r *serviceResolver) run(ctx context.Context) {
 }
 
 func (r *serviceResolver) follow(ctx context.Context) error {
-	service, err := r.client.Resolve(ctx, r.service)
+	service, err := openService(ctx, serviceKey{r.client, r.service})
 	if err != nil {
 		return err
 	}
-	defer service.Close()
-	for {
+	for ctx.Err() == nil {
 		changed := service.Changed()
 		if err := service.Err(); err != nil {
 			return err
 		}
-		r.update(service.Instances())
+		if instances := r.withTags(service.Instances()); len(instances) > 0 {
+			r.update(instances)
+			select {
+			case <-changed:
+			case <-ctx.Done():
+			}
+		} else {
+			r.useExpired(ctx, service, changed)
+		}
+	}
+	return ctx.Err()
+}
+
+// useExpired passes the expired instances to the connection. It returns when one of them refuses a connection, or the service
+// changes.
+func (r *serviceResolver) useExpired(ctx context.Context, service *sharedService, changed <-chan struct{}) {
+	expired := r.withTags(service.lastResort())
+	r.update(slices.Clone(expired))
+
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	probe := func(instance oarlock.Instance) {
+		if !r.acceptsConnections(ctx, instance) && ctx.Err() == nil {
+			service.noteUnreachable(instance)
+			cancel()
+		}
+	}
+
+	for {
+		for _, instance := range expired {
+			probes.Go(func() { probe(instance) })
+		}
 		select {
+		case <-r.disconnected:
 		case <-changed:
+			return
 		case <-ctx.Done():
-			return ctx.Err()
+			return
 		}
 	}
 }
 
-func (r *serviceResolver) update(instances []oarlock.Instance) {
+func (r *serviceResolver) acceptsConnections(ctx context.Context, instance oarlock.Instance) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	conn, err := r.dial(ctx, instance.HostPort())
+	if err == nil {
+		conn.Close()
+	}
+	return err == nil
+}
+
+func (r *serviceResolver) withTags(instances []oarlock.Instance) []oarlock.Instance {
 	for _, tag := range r.tags {
 		instances = slices.DeleteFunc(instances, func(instance oarlock.Instance) bool { return !slices.Contains(instance.Tags, tag) })
 	}
+	return instances
+}
+
+func (r *serviceResolver) update(instances []oarlock.Instance) {
 	if len(instances) == 0 {
 		// Unlike round_robin, pick_first passes the reason on to the calls that fail.
 		_ = r.conn.UpdateState(resolver.State{ServiceConfig: r.conn.ParseServiceConfig(pickFirst)})

@@ -29,6 +29,8 @@ const (
 	// cluster can answer them.
 	maxRetryingCalls  = 32
 	maxAcquiringCalls = 64
+	// longPollMs is the longest time for which a member keeps a call that waits for news.
+	longPollMs = 5000
 )
 
 // call is a unary request with the state of its attempts.
@@ -47,6 +49,8 @@ type call struct {
 	closing   bool          // continue while the client closes
 	hasEffect bool          // the call changes something, although it has no options of a write
 	extraTime time.Duration // added to each attempt, for a member that waits on purpose or for a large request
+	// waitMs, if set, points to the time inside the request for which the member waits for news.
+	waitMs *uint32
 
 	// detectsReuse asks the member whether the idempotency key belongs to another write.
 	detectsReuse bool
@@ -79,18 +83,28 @@ func (c *Client) read(ctx context.Context, method string, request proto.Message,
 	return c.invoke(ctx, &call{method: method, request: request, response: response, read: options, deadline: c.callDeadline()})
 }
 
+// newLongPoll returns a call that waits for news, and continues through outages. waitMs must be part of the request.
+func newLongPoll(method string, request proto.Message, waitMs *uint32, response proto.Message) *call {
+	*waitMs = longPollMs
+	extraTime := longPollMs*time.Millisecond + backgroundExtraTime
+	return &call{method: method, request: request, response: response, waitMs: waitMs, extraTime: extraTime}
+}
+
 // invoke repeats a call until it has an outcome, its deadline passes, or it is interrupted.
 func (c *Client) invoke(ctx context.Context, call *call) *Error {
 	start := time.Now()
 	err := call.finalError(c.attemptUntilOutcome(ctx, call))
 	if response, ok := call.response.(responseWithHeader); ok && err == nil {
 		c.members.noteHeader(response.GetHeader())
+		call.answeredIn.noteLevel(response.GetHeader())
 		// The time in the response to a read saves the client's first write a call.
 		if logTime := response.GetHeader().GetLogTimeMs(); logTime != 0 {
 			call.answeredIn.logTime.setFirst(logTime)
 		}
 	}
-	c.hooks.callEnded(ctx, call.method, start, err)
+	if call.waitMs == nil {
+		c.hooks.callEnded(ctx, call.method, start, err)
+	}
 	return err
 }
 
@@ -145,10 +159,15 @@ func (c *Client) attemptUntilOutcome(ctx context.Context, call *call) *Error {
 			}
 		}
 		if interrupted := c.callInterruption(ctx, call, last); interrupted != nil && err.details == nil {
-			if l != nil && ctx.Err() == context.DeadlineExceeded && l.noteGivenUp(begun) {
+			if l != nil && call.waitMs == nil && ctx.Err() == context.DeadlineExceeded && l.noteGivenUp(begun) {
 				c.failOver(ctx, l, err, call.deadline)
 			}
 			return interrupted
+		}
+		if call.waitMs != nil {
+			// A repetition must not keep its slot while it waits for news.
+			*call.waitMs = 1
+			call.extraTime = backgroundExtraTime
 		}
 		if last = c.prepareRetry(ctx, &retries, l, token, err, call.deadline); last == nil {
 			continue
@@ -176,6 +195,9 @@ func (c *Client) attemptUntilOutcome(ctx context.Context, call *call) *Error {
 
 // linkFor returns the link for the next attempt, which the caller must pass to memberSet.done. last is the call's latest failure.
 func (c *Client) linkFor(ctx context.Context, call *call, last *Error) (*link, *Error) {
+	if err := c.checkTestIsolation(); err != nil {
+		return nil, err
+	}
 	stop := c.ctx.Done()
 	if call.closing {
 		stop = nil
@@ -289,6 +311,13 @@ func (call *call) attempt(ctx context.Context, l *link, token *loginToken, timeo
 		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
+	if call.waitMs != nil {
+		// A long poll moves with the streams, because the member that the client leaves may be frozen.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(l.ctx, cancel)()
+	}
 	// The member gives up a little earlier, so that it can still say whether anything was done.
 	memberTimeout := uint32(max(timeout.Milliseconds()*9/10, 1))
 	if call.read != nil {
@@ -333,7 +362,7 @@ func (call *call) attempt(ctx context.Context, l *link, token *loginToken, timeo
 		// gRPC names the peer of every request that it has put on a connection.
 		return connectError(failure, l.member)
 	}
-	err := errorFromStatus(failure, result.trailer, l.member)
+	err := retryAtLaggingMember(call.method, errorFromStatus(failure, result.trailer, l.member))
 	if err.details != nil {
 		l.noteAnswer()
 	}

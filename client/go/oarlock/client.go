@@ -3,10 +3,13 @@ package oarlock
 import (
 	"context"
 	"log/slog"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"oarlock.test/oarlock.git/client/go/internal/testcluster"
 )
 
 // Client is a client of one Oarlock cluster. It is safe for concurrent use, and a program needs only one.
@@ -20,7 +23,8 @@ type Client struct {
 
 	retryLog retryLog
 
-	hasDefaultTimeout bool
+	hasDefaultTimeout   bool
+	hasInheritedCluster bool
 	// pausedAt is the time since processStart at which a call was last refused because of a pause.
 	pausedAt atomic.Int64
 
@@ -34,10 +38,19 @@ type Client struct {
 	// workCtx ends when Shutdown begins.
 	workCtx  context.Context
 	stopWork context.CancelFunc
-	// workCalls counts the calls of Lead and JoinPool, and heldLocks the locks that the program has not released.
+	// handOverCtx ends when Shutdown can wait no longer for the next owners of shards.
+	handOverCtx  context.Context
+	stopHandOver context.CancelFunc
+	// workCalls counts the calls of Lead, JoinPool and Once. heldLocks counts the locks and items that are not released, and the
+	// claims of items that are under way.
 	workCalls, heldLocks workCounter
 	closed               chan struct{}
 	closeFailure         *Error // may be read when closed is closed
+
+	readiness readiness
+	// registrationID tells the client's registrations from those of other processes. recordSequence orders their records.
+	registrationID uint64
+	recordSequence atomic.Uint64
 
 	session atomic.Pointer[session]
 	// Semaphores for the call that opens a session, for calls that are being repeated, for requests for locks, and for
@@ -50,11 +63,16 @@ type Client struct {
 	memberships map[membershipName]*membership
 	ephemerals  map[string]*keyWriters
 	views       map[*view]struct{}
+	endedWork   map[string]error // the errors that have ended calls of Lead and JoinPool, by their subjects
 }
 
 // NewClient checks the settings and returns a client. It connects at the first call. Call [Client.Shutdown] or
 // [Client.Close] to release its resources.
 func NewClient(config Config) (*Client, error) {
+	if endpoint, isRunning := testcluster.Only(); isRunning && config.usesInheritedCluster() {
+		config.Endpoints = []string{endpoint}
+	}
+	hasInheritedCluster := config.usesInheritedCluster()
 	hasDefaultTimeout := config.Timeout == 0
 	if err := config.complete(); err != nil {
 		return nil, newError(ErrInvalid, "%v", err)
@@ -69,8 +87,11 @@ func NewClient(config Config) (*Client, error) {
 		memberships:    map[membershipName]*membership{},
 		ephemerals:     map[string]*keyWriters{},
 		views:          map[*view]struct{}{},
+		endedWork:      map[string]error{},
+		registrationID: rand.Uint64() | 1,
 	}
 	c.hasDefaultTimeout = hasDefaultTimeout
+	c.hasInheritedCluster = hasInheritedCluster
 	var err error
 	if c.members, err = newMemberSet(&c.config); err != nil {
 		return nil, newError(ErrInvalid, "%v", err)
@@ -85,6 +106,7 @@ func NewClient(config Config) (*Client, error) {
 	c.transportCtx, c.cancelTransport = context.WithCancel(context.Background())
 	c.ctx, c.cancel = context.WithCancel(c.transportCtx)
 	c.workCtx, c.stopWork = context.WithCancel(context.Background())
+	c.handOverCtx, c.stopHandOver = context.WithCancel(context.Background())
 	c.startDiscovery = sync.OnceFunc(func() {
 		c.spawn(c.connector.surveyInBackground)
 		if !config.DisableDiscovery {
@@ -125,6 +147,9 @@ func contextError(ctx context.Context, last *Error) *Error {
 	cause := ctx.Err()
 	if cause == nil {
 		return nil
+	}
+	if context.Cause(ctx) == errShuttingDown {
+		return closedError("the client")
 	}
 	// The context of a hold ends with an error of this package.
 	message := strings.TrimPrefix(context.Cause(ctx).Error(), "oarlock: ")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -265,6 +266,8 @@ type clusterEpoch struct {
 	// replacements counts those before the epoch. Fencing tokens are comparable while it stays the same.
 	replacements int
 	logTime      logClock
+	// hasLevel6 is true once a member has reported release level 6 or higher.
+	hasLevel6 atomic.Bool
 }
 
 // admitOnly refuses any other epoch.

@@ -8,11 +8,12 @@
 //	if err != nil {
 //		return err
 //	}
-//	defer client.Close()
+//	defer client.Close() // a service calls Shutdown instead
 //
 // # Locks, elections and shards
 //
-// [Client.Lock], [Client.Lead] and [Client.JoinPool] give the program a [Hold]. A hold depends on the client's
+// [Client.Lock], [Client.Lead], [Client.JoinPool], [Client.Once] and [Queue.Claim] give the program a [Hold]. A hold
+// depends on the client's
 // session, which the client opens, keeps alive and replaces by itself. A hold can be lost at any time, for example
 // while the process is paused or cut off. So protect the work in two ways:
 //
@@ -20,8 +21,9 @@
 //   - Pass the hold to writes with [WithGuard], and its Token to other stores. The cluster rejects the writes of a
 //     former holder, however late they arrive.
 //
-// [Client.Shutdown] waits for such work before others take it over. [Client.Health] serves a readiness probe, and
-// the package oarlocktest makes a program lose its holds in a test.
+// A hold has two signals. After Stopping, the work should end, and may still write. After Lost, it may not.
+// [Client.Shutdown] asks all work to stop, and waits for it before others take it over. [Client.Ready] answers a
+// readiness probe, and the package oarlocktest makes a program lose its holds in a test.
 //
 // # The client's cluster
 //

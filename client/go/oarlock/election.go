@@ -4,8 +4,17 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
+)
+
+// The pauses before Lead campaigns again after a failure.
+const (
+	firstLeadPause = 500 * time.Millisecond
+	maxLeadPause   = 30 * time.Second
 )
 
 // Leader describes the leader of an election. The zero value is a vacancy.
@@ -30,49 +39,76 @@ func (c *Client) Campaign(ctx context.Context, name, value string, opts ...LockO
 // Lead campaigns in an election, and calls work each time the program becomes the leader. Others see the value of [WithMetadata],
 // or else the host name and the process id.
 //
-// The context of work ends when the lead may be lost, when ctx ends, or when [Client.Shutdown] begins. Lead resigns only when work
-// has returned, and then campaigns again. If work returns before its context has ended, its error is logged, and the next
-// campaign begins a second later.
+// The context of work ends when the lead may be lost, when ctx ends, or when [Client.Shutdown] begins. In the last two cases, work
+// may still write, with lead.Context(context.WithoutCancel(ctx)). Lead resigns only when work has returned, and then campaigns
+// again: a second after nil, and otherwise after a pause that grows from 0.5 to 30 seconds while errors follow each other.
 //
-// Lead continues through outages, unless [WithWait] limits each campaign. It returns nil after the end of ctx or a Shutdown, and
-// an error if the cluster refuses the candidate or the client is closed.
+// Lead logs errors and continues, also through outages and refused logins. It returns nil after the end of ctx or a Shutdown. It
+// returns an error only for an invalid argument, after [Client.Close], or if a campaign with [WithWait] fails.
 func (c *Client) Lead(ctx context.Context, name string, work func(ctx context.Context, lead *Lock) error, opts ...LockOption) error {
 	if work == nil {
 		return newError(ErrInvalid, "Lead needs a function for the work")
 	}
-	return c.runWorkCall(ctx, func(ctx context.Context) error {
+	var settings lockRequest
+	for _, apply := range opts {
+		apply(&settings)
+	}
+
+	return c.runWorkCall(ctx, Guard{Kind: GuardElection, Name: name}.subject(), func(ctx context.Context) error {
+		var backoff leadBackoff
 		for ctx.Err() == nil {
 			lead, err := c.Campaign(ctx, name, processDescription(), opts...)
+			var failure *Error
 			switch {
-			case err == nil:
-				if wasStopped := c.leadOnce(ctx, lead, work); !wasStopped {
-					c.sleep(ctx, retryPause)
-				}
-			case errors.Is(err, ErrNotHeld):
+			case !errors.As(err, &failure):
+				c.sleep(ctx, c.leadOnce(ctx, lead, work, &backoff))
+			case ctx.Err() != nil || c.workCtx.Err() != nil:
+				return nil
+			case failure.Kind == ErrNotHeld:
 				// An operator has revoked the claim before the work began.
-			case ctx.Err() == nil:
+			case settings.hasWait || c.ctx.Err() != nil || failure.isInvalidArgument():
 				return err
+			default:
+				c.log().Warn("oarlock: cannot campaign; trying again", "name", name, "error", failure.Message)
+				c.sleep(ctx, backoff.next())
 			}
 		}
 		return nil
 	})
 }
 
-// leadOnce runs the work and resigns, also after a panic. It reports whether the work's context had ended.
-func (c *Client) leadOnce(ctx context.Context, lead *Lock, work func(context.Context, *Lock) error) bool {
+// leadBackoff is the last pause after a failure of Lead, or zero.
+type leadBackoff time.Duration
+
+func (b *leadBackoff) next() time.Duration {
+	pause := min(max(2*time.Duration(*b), firstLeadPause), maxLeadPause)
+	*b = leadBackoff(pause)
+	return pause
+}
+
+// leadOnce runs the work and resigns, also after a panic. It returns the pause before the next campaign.
+func (c *Client) leadOnce(ctx context.Context, lead *Lock, work func(context.Context, *Lock) error, backoff *leadBackoff) time.Duration {
 	defer lead.Release() // continues in the background after an error
+	defer context.AfterFunc(ctx, lead.stop)()
 	ctx = lead.Context(ctx)
-	if err := work(ctx, lead); isFailure(ctx, err) {
+	start := time.Now()
+	err := work(ctx, lead)
+	if isFailure(ctx, err) {
 		c.log().Warn("oarlock: the leader's work has failed", "name", lead.Name(), "error", err)
 	}
+
 	_, loss := lead.check()
-	if loss != nil && loss.Cause == CauseReleased {
-		return false // The work has ended its own context.
-	}
-	if loss != nil && c.ctx.Err() == nil {
+	isLost := loss != nil && loss.Cause != CauseReleased
+	if isLost && c.ctx.Err() == nil {
 		c.log().Warn("oarlock: the lead is lost", "name", lead.Name(), "cause", loss.Cause)
 	}
-	return ctx.Err() != nil
+	if isLost || err == nil || time.Since(start) > maxLeadPause {
+		*backoff = 0
+	}
+	if err == nil && !isLost {
+		return retryPause
+	}
+	return backoff.next()
 }
 
 // Leader returns the current leader of an election, which is [Leader.Vacant] if there is none.
@@ -81,26 +117,7 @@ func (c *Client) Leader(ctx context.Context, name string) (Leader, error) {
 	return leader, err.orNil()
 }
 
-// readLeader returns the leader, and a revision at which that was true.
-func (c *Client) readLeader(ctx context.Context, name string) (Leader, uint64, *Error) {
-	for {
-		leader, revision, err := c.describeLeader(ctx, name)
-		if err != nil || revision != 0 {
-			return leader, revision, err
-		}
-		// A list has a revision even if it is empty.
-		request := &pb.ListObjectsRequest{Prefix: []byte(name), Limit: 1, Options: new(pb.ReadOptions)}
-		response := new(pb.ObjectAnswer)
-		if err := c.read(ctx, pb.Locks_List_FullMethodName, request, request.Options, response); err != nil {
-			return Leader{}, 0, err
-		}
-		if first := response.GetListed().GetObjects(); len(first) == 0 || string(first[0].GetName()) != name {
-			return Leader{}, response.GetHeader().GetRevision(), nil
-		}
-	}
-}
-
-// describeLeader is like readLeader, but the revision is zero if the election does not exist.
+// describeLeader returns the leader, and a revision at which that was true. The revision is zero if the election does not exist.
 func (c *Client) describeLeader(ctx context.Context, name string) (Leader, uint64, *Error) {
 	request := &pb.DescribeObjectRequest{Name: []byte(name), Options: new(pb.ReadOptions)}
 	response := new(pb.ObjectAnswer)
@@ -144,30 +161,32 @@ func (c *Client) Observe(ctx context.Context, name string) iter.Seq2[Leader, err
 	}
 }
 
+// observeFromNow reports the leaders until an error, which is errStopStream if report has returned false.
 func (c *Client) observeFromNow(ctx context.Context, name string, report func(Leader) bool) *Error {
-	epoch := c.epoch.Load()
-	leader, revision, err := c.readLeader(ctx, name)
-	if err != nil {
+	if needsFallback, err := c.needsFallback(ctx); err != nil {
 		return err
+	} else if needsFallback {
+		return c.observeByWatch(ctx, name, report)
 	}
-	if !report(leader) {
-		return errStopStream
-	}
-	create := &pb.WatchCreate{Object: []byte(name), Holders: true, StartRevision: revision + 1}
-	return c.watchFrames(ctx, epoch, create, func(frame *pb.WatchFrame) bool {
-		for _, event := range frame.GetEvents().GetObjects() {
-			switch change := event.GetEvent().(type) {
-			case *pb.ObjectEvent_Granted_:
-				leader = Leader{Value: string(change.Granted.GetMetadata()), Token: event.GetRevision()}
-			case *pb.ObjectEvent_Proclaimed_:
-				leader = Leader{Value: string(change.Proclaimed.GetMetadata()), Token: change.Proclaimed.GetToken()}
-			case *pb.ObjectEvent_Vacant:
-				leader = Leader{}
+
+	var last *pb.Header
+	return stream[pb.LeaderStates]{
+		method:  pb.Locks_FollowLeader_FullMethodName,
+		silence: heartbeatSilence,
+		admit:   c.epoch.Load().admitOnly,
+		request: func() proto.Message { return &pb.FollowLeaderRequest{Name: []byte(name), After: last.GetRevision()} },
+		handle: func(message *pb.LeaderStates) *Error {
+			if last != nil && last.GetClusterId() != message.GetHeader().GetClusterId() {
+				// A failover may have lost the last changes, so the stream must begin with the present leader.
+				return newEpochError()
 			}
-			if !report(leader) {
-				return false
+			for _, state := range message.GetLeaders() {
+				if !report(Leader{Value: string(state.GetValue()), Token: state.GetToken()}) {
+					return errStopStream
+				}
 			}
-		}
-		return true
-	})
+			last = message.GetHeader()
+			return nil
+		},
+	}.follow(ctx, c)
 }

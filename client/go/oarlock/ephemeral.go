@@ -16,11 +16,10 @@ import (
 // The cluster deletes the key when the client's session expires. When the client has a new session, it writes the key again,
 // unless somebody else has written it in the meantime. In that case it waits until the key is deleted.
 type Ephemeral struct {
-	client  *Client
-	key     string
-	writers *keyWriters
-	// instance is nil unless the key is the record of a [Registration].
-	instance *instanceWriter
+	client   *Client
+	key      string
+	writers  *keyWriters
+	protocol keyProtocol
 	// ctx ends with Close.
 	ctx  context.Context
 	stop context.CancelFunc
@@ -38,25 +37,53 @@ type Ephemeral struct {
 	changed signal
 }
 
+// keyProtocol makes the writes of an Ephemeral. The turn of keyWriters protects it.
+type keyProtocol interface {
+	// create makes the first write, which replaces any other value.
+	create(ctx context.Context, e *Ephemeral, s *session, options *pb.WriteOptions) (*pb.Header, *Error)
+	// rewrite makes a later write, unless somebody else has taken the key.
+	rewrite(e *Ephemeral, s *session, value []byte) *Error
+	// follow returns a channel for the next change that somebody else makes, or nil. It is called without the turn, and may stop
+	// when the context ends.
+	follow(ctx context.Context, e *Ephemeral) <-chan keyChange
+}
+
+// keyChange takes a change of the key in, under the turn. It reports whether the key may need another write.
+type keyChange func() bool
+
+// plainKey is the keyProtocol of [Client.Ephemeral].
+type plainKey struct{}
+
+func (plainKey) create(ctx context.Context, e *Ephemeral, s *session, options *pb.WriteOptions) (*pb.Header, *Error) {
+	request := &pb.TxnRequest{Txn: Txn{Then: []Op{opPutOwned(e.key, e.value, s.id)}}.encode(), Options: options}
+	response := new(pb.TxnResponse)
+	err := s.write(ctx, pb.Kv_Txn_FullMethodName, request, options, response)
+	return response.GetHeader(), err
+}
+
+func (plainKey) rewrite(e *Ephemeral, s *session, value []byte) *Error {
+	return e.put(s, e.unlessTaken([]Op{opPutOwned(e.key, value, s.id)}, e.owners))
+}
+
+func (plainKey) follow(context.Context, *Ephemeral) <-chan keyChange { return nil }
+
 // Set replaces the value. Unless the Ephemeral has ended, the client keeps trying to write the latest value in the background,
 // also after a rejection. It never overwrites somebody else's key.
 func (e *Ephemeral) Set(ctx context.Context, value []byte) error {
+	return e.await(ctx, e.store(value)).continuing().orNil()
+}
+
+// store begins to write a value, and returns its version. That is zero if the Ephemeral has ended.
+func (e *Ephemeral) store(value []byte) uint64 {
 	if e.ctx.Err() != nil {
-		return e.endError(closedError("the ephemeral key"))
+		return 0
 	}
 	e.mu.Lock()
+	defer e.mu.Unlock()
 	e.value = bytes.Clone(value)
 	e.version++
-	version := e.version
-	e.mu.Unlock()
 	e.wakeUp()
-
-	err := e.await(ctx, version)
-	if err != nil && e.instance != nil && err.Code == pb.ErrorCode_KEY_EXISTS.String() {
-		// A program that hears of its replacement may stop serving, so the instance must not return.
-		e.end(err)
-	}
-	return err.continuing().orNil()
+	return e.version
 }
 
 func (e *Ephemeral) wakeUp() {
@@ -82,6 +109,9 @@ func (e *Ephemeral) Close() error {
 
 // await returns the outcome of the write of a version, or of a later one.
 func (e *Ephemeral) await(ctx context.Context, version uint64) *Error {
+	if version == 0 {
+		return e.endError(closedError("the ephemeral key"))
+	}
 	timeout := time.After(e.client.config.Timeout)
 	for {
 		e.mu.Lock()
@@ -129,7 +159,7 @@ func (e *Ephemeral) run() {
 		change := e.awaitWork(retry)
 		e.writers.turn <- struct{}{}
 		// A change is judged only now, because it may be the first write of a successor, which has then stopped e.
-		if e.ctx.Err() == nil && (change == nil || e.instance.apply(e, *change)) {
+		if e.ctx.Err() == nil && (change == nil || change()) {
 			retry = nil
 			if e.rewrite() != nil {
 				retry = time.After(retryPause)
@@ -145,18 +175,17 @@ func (e *Ephemeral) run() {
 
 // awaitWork waits until the key may need another write, or the Ephemeral ends. It returns the record's change, if that is
 // the reason. retry is nil unless the last write has failed.
-func (e *Ephemeral) awaitWork(retry <-chan time.Time) *recordChange {
-	var changes <-chan recordChange
-	if e.instance != nil {
-		changes = e.instance.changes
-	}
+func (e *Ephemeral) awaitWork(retry <-chan time.Time) keyChange {
+	ctx, cancel := context.WithCancel(e.ctx)
+	defer cancel()
+	changes := e.protocol.follow(ctx, e)
 	var sessionEnded <-chan struct{}
 	if retry == nil {
 		sessionEnded = e.owners[len(e.owners)-1].ctx.Done()
 	}
 	select {
 	case change := <-changes:
-		return &change
+		return change
 	case <-retry:
 	case <-sessionEnded:
 	case <-e.wake:
@@ -181,11 +210,7 @@ func (e *Ephemeral) rewrite() *Error {
 			}
 			// In a cluster that has replaced theirs, the ids of earlier sessions may be somebody else's.
 			e.owners = slices.DeleteFunc(e.owners, func(owner *session) bool { return owner.epoch.replacements != s.epoch.replacements })
-			if e.instance != nil {
-				err = e.instance.rewrite(e, s, value)
-			} else {
-				err = e.put(s, e.unlessTaken([]Op{opPutOwned(e.key, value, s.id)}, e.owners))
-			}
+			err = e.protocol.rewrite(e, s, value)
 			if s.ctx.Err() != nil {
 				continue
 			}

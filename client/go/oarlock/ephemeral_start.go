@@ -14,7 +14,7 @@ import (
 type keyWriters struct {
 	// turn is a semaphore. A writer keeps it until no copy of its write can take effect, so none can overtake a later write.
 	turn chan struct{}
-	// current maintains the key, and may be nil. The turn protects it, and its instanceWriter.
+	// current maintains the key, and may be nil. The turn protects it, and its keyProtocol.
 	current *Ephemeral
 	count   int // protected by the client's mutex
 }
@@ -47,14 +47,14 @@ func (e *Ephemeral) leaveWriters() {
 // After an error, the client does not send the write again, and an earlier Ephemeral continues. After [ErrUnknown], the write may
 // have replaced the key, even one of somebody else. The client then deletes it, or restores the value of the earlier Ephemeral.
 func (c *Client) Ephemeral(ctx context.Context, key string, value []byte) (*Ephemeral, error) {
-	return c.startEphemeral(ctx, key, value, nil)
+	return c.startEphemeral(ctx, key, value, plainKey{})
 }
 
-func (c *Client) startEphemeral(ctx context.Context, key string, value []byte, instance *instanceWriter) (*Ephemeral, error) {
+func (c *Client) startEphemeral(ctx context.Context, key string, value []byte, protocol keyProtocol) (*Ephemeral, error) {
 	e := &Ephemeral{
 		client:   c,
 		key:      key,
-		instance: instance,
+		protocol: protocol,
 		wake:     make(chan struct{}, 1),
 		done:     make(chan struct{}),
 		value:    bytes.Clone(value),
@@ -66,8 +66,10 @@ func (c *Client) startEphemeral(ctx context.Context, key string, value []byte, i
 	}
 
 	options := new(pb.WriteOptions)
-	s, revision, err := e.writeFirst(ctx, options)
+	e.ctx, e.stop = context.WithCancel(c.ctx)
+	s, err := e.writeFirst(ctx, options)
 	if err != nil {
+		e.stop()
 		c.spawnOrRun(func() {
 			if err.Kind == ErrUnknown && s != nil {
 				e.withdraw(s, options)
@@ -88,31 +90,26 @@ func (c *Client) startEphemeral(ctx context.Context, key string, value []byte, i
 	}
 	e.writers.current = e
 	e.owners = []*session{s}
-	e.ctx, e.stop = context.WithCancel(c.ctx)
-	if instance != nil {
-		instance.noteWritten(e, s, e.value, revision)
-	}
 	<-e.writers.turn
 	c.spawnOrRun(e.run)
 	return e, nil
 }
 
 // writeFirst makes the only write that replaces somebody else's key. It runs within the program's call, and so ends with it.
-func (e *Ephemeral) writeFirst(ctx context.Context, options *pb.WriteOptions) (s *session, revision uint64, err *Error) {
+func (e *Ephemeral) writeFirst(ctx context.Context, options *pb.WriteOptions) (*session, *Error) {
 	c := e.client
 	// The wait for another call that opens the session has no limit of its own.
 	limited, cancel := context.WithTimeout(ctx, 2*c.config.Timeout)
 	defer cancel()
 	for {
-		if s, err = c.currentSession(limited); err != nil {
-			return nil, 0, err
+		s, err := c.currentSession(limited)
+		if err != nil {
+			return nil, err
 		}
 		options.Reset()
-		request := &pb.TxnRequest{Txn: Txn{Then: []Op{opPutOwned(e.key, e.value, s.id)}}.encode(), Options: options}
-		response := new(pb.TxnResponse)
-		err = s.write(ctx, pb.Kv_Txn_FullMethodName, request, options, response)
-		if isGone := s.endIfGone(response.GetHeader(), err); err == nil || !isGone {
-			return s, response.GetHeader().GetRevision(), err
+		header, err := e.protocol.create(ctx, e, s, options)
+		if isGone := s.endIfGone(header, err); err == nil || !isGone {
+			return s, err
 		}
 	}
 }
@@ -123,9 +120,6 @@ func (e *Ephemeral) withdraw(s *session, options *pb.WriteOptions) {
 	s.preventLateCopy(e.key, options)
 
 	if predecessor := e.writers.current; predecessor != nil {
-		if predecessor.instance != nil {
-			predecessor.instance.unconfirmed[ownedValue{s.id, string(e.value)}] = true
-		}
 		predecessor.wakeUp()
 	} else if err := e.delete(); err != nil {
 		c.log().Warn("oarlock: the key of a failed call may stay until the session ends", "key", e.key, "error", err.Message)

@@ -38,6 +38,8 @@ var (
 	ErrCompacted = errors.New("oarlock: the revision is compacted")
 	// ErrNotFound means that a key does not exist.
 	ErrNotFound = errors.New("oarlock: key not found")
+	// ErrExhausted means that a run of [Client.Once] has not succeeded, and has no attempt left.
+	ErrExhausted = errors.New("oarlock: no attempt is left")
 )
 
 // ErrClosed matches the error of a call that Close has interrupted, or that was made after Close.
@@ -65,6 +67,7 @@ const (
 	codeTaken     = "TAKEN"
 	codeCompacted = "COMPACTED"
 	codeNotFound  = "KEY_NOT_FOUND"
+	codeExhausted = "EXHAUSTED"
 
 	codeWrongCluster = "WRONG_CLUSTER"
 )
@@ -117,6 +120,8 @@ func (e *Error) Is(target error) bool {
 		return e.Code == codeCompacted
 	case ErrWrongCluster:
 		return e.isWrongCluster()
+	case ErrExhausted:
+		return e.Code == codeExhausted
 	case ErrNotFound:
 		return e.Code == codeNotFound
 	}
@@ -135,6 +140,17 @@ func (e *Error) temporary() bool {
 // permissions are checked before the idempotency key is looked up.
 func (e *Error) stored() bool {
 	return e.Kind == ErrRejected && e.details != nil && !e.hasCode(pb.ErrorCode_PERMISSION_DENIED)
+}
+
+// isInvalidArgument reports whether the request itself is wrong, so that no change of the cluster or the credentials helps.
+func (e *Error) isInvalidArgument() bool {
+	if e.loginFailed || e.hasCode(pb.ErrorCode_PERMISSION_DENIED) {
+		return false
+	}
+	if reason := e.details.GetObject().GetReason(); reason != pb.ObjectRefusal_REASON_UNSPECIFIED {
+		return reason == pb.ObjectRefusal_BAD_REQUEST
+	}
+	return e.Kind == ErrInvalid || e.hasCode(pb.ErrorCode_INVALID_ARGUMENT) || e.hasCode(pb.ErrorCode_TOO_LARGE)
 }
 
 func (e *Error) hasCode(code pb.ErrorCode) bool { return e.details.GetCode() == code }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -20,11 +21,13 @@ const (
 	SessionClosed      SessionState = "closed"      // Shutdown or Close has begun.
 )
 
-// ClientHealth is the state of a client at one moment, for readiness probes and alarms.
+// ClientHealth is the state of a client at one moment, for alarms. A readiness probe should use [Client.Ready].
 type ClientHealth struct {
 	Session SessionState
 	// Views has every [Cache], [Service] and [Routes] that the program has not closed, ordered by kind and name.
 	Views []ViewHealth
+	// EndedWork has the errors that have ended calls of [Client.Lead] and [Client.JoinPool], until the program repeats the call.
+	EndedWork []error
 }
 
 // ViewHealth is the state of one [Cache], [Service] or [Routes].
@@ -41,8 +44,13 @@ type ViewHealth struct {
 func (c *Client) Health() ClientHealth {
 	c.mu.Lock()
 	views := slices.Collect(maps.Keys(c.views))
+	var endedWork []error
+	for _, subject := range slices.Sorted(maps.Keys(c.endedWork)) {
+		endedWork = append(endedWork, c.endedWork[subject])
+	}
 	c.mu.Unlock()
-	health := ClientHealth{Session: c.sessionState()}
+
+	health := ClientHealth{Session: c.sessionState(), EndedWork: endedWork}
 	for _, v := range views {
 		health.Views = append(health.Views, ViewHealth{Kind: v.kind, Name: v.name, Age: v.Age(), Err: v.Err()})
 	}
@@ -50,11 +58,16 @@ func (c *Client) Health() ClientHealth {
 	return health
 }
 
-// Check returns nil if the session is valid or not needed, and no view has stopped or is older than maxAge. Otherwise it describes
-// the first problem. Allow at least 15 seconds, because a healthy view is confirmed only every few seconds.
+// Check returns nil if the session is valid or not needed, no work has ended, and no view has stopped or is older than maxAge.
+// Otherwise it describes the first problem. Allow at least 15 seconds, because a healthy view is confirmed only every few seconds.
+//
+// Check fails at all replicas during an outage of the cluster. As a readiness probe, it would take the whole application down.
 func (h ClientHealth) Check(maxAge time.Duration) error {
 	if h.Session != SessionValid && h.Session != SessionNone {
 		return fmt.Errorf("oarlock: the session is %s", h.Session)
+	}
+	if len(h.EndedWork) > 0 {
+		return h.EndedWork[0]
 	}
 	for _, v := range h.Views {
 		if v.Err != nil {
@@ -84,4 +97,57 @@ func (c *Client) sessionState() SessionState {
 		return SessionOpening
 	}
 	return SessionNone
+}
+
+// noteWorkEnd records the error that has ended a call of Lead or JoinPool, or forgets it if err is nil.
+func (c *Client) noteWorkEnd(subject string, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.endedWork, subject)
+	if err != nil {
+		c.endedWork[subject] = fmt.Errorf("oarlock: %s has ended: %w", subject, err)
+	}
+}
+
+// Ready answers a readiness probe, without using the network. It is false while the program waits for the first content of a
+// [Cache], [Service] or [Routes] at its start, and from the beginning of [Client.Shutdown] or [Client.Close]. An outage never
+// changes it, so views do not count that are opened more than a second after it has returned true.
+func (c *Client) Ready() bool {
+	if c.ctx.Err() != nil || c.workCtx.Err() != nil {
+		return false
+	}
+	r := &c.readiness
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.emptyViews == 0 && r.since.IsZero() {
+		r.since = time.Now()
+	}
+	return r.emptyViews == 0
+}
+
+// readinessGrace allows for a probe that arrives just before a starting program opens its next view.
+const readinessGrace = time.Second
+
+// readiness counts the views for whose content a starting program waits.
+type readiness struct {
+	mu         sync.Mutex
+	emptyViews int
+	since      time.Time // of the first positive answer, or zero
+}
+
+// awaitView counts a view until done is called, unless the program has started.
+func (r *readiness) awaitView() (done func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.since.IsZero() && time.Since(r.since) > readinessGrace {
+		return func() {}
+	}
+	r.since = time.Time{}
+	r.emptyViews++
+
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.emptyViews--
+	}
 }

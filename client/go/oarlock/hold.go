@@ -9,6 +9,8 @@ import (
 
 // Hold is the common part of a [Lock] and a [Shard]: something that the program has exclusively, until it is lost. A lost
 // hold stays lost. All methods are safe for concurrent use, and none of them uses the network.
+//
+// The holds of this package also have the method Stopping; see [Lock.Stopping].
 type Hold interface {
 	Guarder
 	// Check returns an error that matches [ErrNotHeld] if the hold is lost or may be lost.
@@ -34,14 +36,18 @@ type hold struct {
 	guard   Guard
 	lost    chan struct{}
 	loss    atomic.Pointer[Error]
+	// stopCtx ends when the holder should stop.
+	stopCtx context.Context
+	stop    context.CancelFunc
 
 	mu       sync.Mutex // taken after the session's
 	contexts map[*holdContext]context.CancelCauseFunc
 }
 
-// newHoldLocked returns a hold of the session, which must be valid.
-func (s *session) newHoldLocked(guard Guard) *hold {
+// newHoldLocked returns a hold of the session, which must be valid. The end of stopCtx asks the holder to stop.
+func (s *session) newHoldLocked(stopCtx context.Context, guard Guard) *hold {
 	h := &hold{session: s, guard: guard, lost: make(chan struct{})}
+	h.stopCtx, h.stop = context.WithCancel(stopCtx)
 	s.holds[h] = struct{}{}
 	return h
 }
@@ -76,6 +82,10 @@ func (h *hold) owner() *session { return h.session }
 
 // Lost returns a channel that is closed when the hold is lost, may be lost, or is released. Check then says why.
 func (h *hold) Lost() <-chan struct{} { return h.lost }
+
+// Stopping returns a channel that is closed when the work should end: at [Client.Shutdown], when a shard must move, and after a
+// loss. Until Lost is closed, too, the work may still finish and write.
+func (h *hold) Stopping() <-chan struct{} { return h.stopCtx.Done() }
 
 // Context returns a copy of parent that also ends when the hold is lost, may be lost, or is released. [context.Cause] then
 // returns the error of Check. Its resources are freed when parent or the hold ends.
@@ -133,12 +143,23 @@ func (h *hold) loseLocked(cause string) {
 	}
 	h.contexts = nil
 	close(h.lost)
+	h.stop()
 }
 
 // holdContext is the context of a hold. Its Err reads the clock, so it does not depend on a timer that may be late.
 type holdContext struct {
 	context.Context
 	hold *hold
+}
+
+// holderKey is the key by which the context of a hold names the hold's client.
+type holderKey struct{}
+
+func (c *holdContext) Value(key any) any {
+	if key == (holderKey{}) {
+		return c.hold.session.client
+	}
+	return c.Context.Value(key)
 }
 
 func (c *holdContext) Err() error {

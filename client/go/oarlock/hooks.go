@@ -13,7 +13,8 @@ import (
 // The functions for changes run one at a time, in the order of the changes, in a goroutine of their own. They may use the client.
 type Hooks struct {
 	// Call runs after each request to the cluster, with all its retries, in the goroutine and with the context of the caller. That
-	// includes the client's own requests, but not its keep-alives and streams. It must return quickly, and not use the client.
+	// includes the client's own requests, but not its keep-alives, streams and long polls. It must return quickly, and not
+	// use the client.
 	Call func(ctx context.Context, call CallInfo)
 	// SessionChanged gets [SessionValid] and [SessionUnconfirmed] when the session's validity begins and ends, [SessionNone]
 	// when the session has expired, and [SessionClosed] when the client is closed.

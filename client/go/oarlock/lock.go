@@ -177,6 +177,12 @@ func (c *Client) acquire(ctx context.Context, request *lockRequest, opts []LockO
 	if request.lockDelay > 0 && request.lockDelay < time.Millisecond {
 		return nil, newError(ErrInvalid, "the lock delay is %v; it needs a unit, as in 15*time.Second", request.lockDelay)
 	}
+	// Running work may need a lock to save its state, so Shutdown refuses only the others.
+	if ctx.Value(holderKey{}) != c || request.kind == pb.ObjectKind_ELECTION {
+		var cancel context.CancelFunc
+		ctx, cancel = c.untilShutdown(ctx)
+		defer cancel()
+	}
 	limited := ctx
 	var waitEnd time.Time
 	if request.hasWait {
@@ -252,7 +258,7 @@ func (r *lockRequest) noAnswer(last *Error) *Error {
 
 // claimOnce asks for the lock with one claim. Without a lock and without an error, the caller should use a new claim.
 func (c *Client) claimOnce(ctx context.Context, request *lockRequest, waitEnd time.Time) (*Lock, *Error) {
-	if !c.takeSlot(ctx, c.acquiring, time.Time{}) {
+	if ctx.Err() != nil || !c.takeSlot(ctx, c.acquiring, time.Time{}) {
 		return nil, c.interruption(ctx, nil)
 	}
 	s, err := c.awaitSession(ctx)
@@ -305,7 +311,7 @@ func (s *session) awaitGrant(ctx context.Context, c *claim, request *lockRequest
 					s.mu.Unlock()
 					return nil, closedError("the client")
 				}
-				c.hold = s.newHoldLocked(request.guard(c.token))
+				c.hold = s.newHoldLocked(s.client.workCtx, request.guard(c.token))
 				s.mu.Unlock()
 				return &Lock{hold: c.hold, claim: c}, nil
 			}

@@ -3,7 +3,6 @@ package oarlock
 import (
 	"context"
 	"log/slog"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -90,6 +89,9 @@ func (m *membership) run() {
 		case m.followCtx.Err() != nil || s != nil && s.ctx.Err() != nil:
 		case err == errStopStream || err.details.GetPool().GetReason() == pb.PoolRefusal_INSTANCE_IN_USE:
 			c.sleep(m.followCtx, joinPause)
+		case joined != nil && c.mayLogInLater(err):
+			c.warnOfRetry("oarlock: cannot join the pool until the login works again", "pool", m.pool, "error", err.Message)
+			c.sleep(m.followCtx, retryPause)
 		default:
 			m.err = err
 		}
@@ -255,57 +257,30 @@ func (m *membership) drain() {
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, drainTimeout)
 	defer cancel()
-	request := &pb.SetPoolMemberStateRequest{
-		Pool:     []byte(m.pool),
-		Instance: []byte(m.instance),
-		State:    pb.PoolMemberState_DRAINING,
-		Options:  new(pb.WriteOptions),
+	defer context.AfterFunc(m.client.handOverCtx, cancel)()
+
+	depart := m.depart
+	if s.epoch.needsFallback() {
+		depart = m.departBySettingState
 	}
-	if err := m.client.write(ctx, pb.Pools_SetMemberState_FullMethodName, request, request.Options, new(pb.PoolResponse)); err != nil {
-		if ctx.Err() == nil {
-			m.log().Warn("oarlock: leaving the pool without a hand-over", "error", err.Message)
-		}
-		return
-	}
-	// The successors may be leaving, too, as when a whole service stops.
-	for ctx.Err() == nil && m.hasSuccessor(ctx) {
-		if m.awaitNoShards(ctx, time.Second) {
-			return
-		}
+	if err := depart(ctx, s); err != nil && ctx.Err() == nil {
+		m.log().Warn("oarlock: leaving the pool without a hand-over", "error", err.Message)
 	}
 }
 
-// awaitNoShards reports whether the instance has got rid of all shards within the timeout.
-func (m *membership) awaitNoShards(ctx context.Context, timeout time.Duration) bool {
-	timer := time.After(timeout)
+// depart returns when the instance has no shards left, or no other instance can take them.
+func (m *membership) depart(ctx context.Context, s *session) *Error {
 	for {
-		m.mu.Lock()
-		isEmpty := len(m.shards) == 0
-		changed := m.changed.wait()
-		m.mu.Unlock()
-		if isEmpty {
-			return true
-		}
-		select {
-		case <-changed:
-		case <-timer:
-			return false
-		case <-ctx.Done():
-			return false
+		request := &pb.DepartPoolRequest{Pool: []byte(m.pool), Instance: []byte(m.instance), Session: s.id, Options: new(pb.WriteOptions)}
+		response := new(pb.DepartPoolResponse)
+		poll := newLongPoll(pb.Pools_Depart_FullMethodName, request, &request.WaitMs, response)
+		poll.write = request.Options
+		poll.epoch = s.epoch
+		poll.deadline = m.client.callDeadline().Add(longPollMs * time.Millisecond)
+		if err := m.client.invokeWrite(ctx, poll, response); err != nil || response.GetFinished() {
+			return err
 		}
 	}
-}
-
-// hasSuccessor reports whether another instance is active. It assumes so if the pool cannot be read at the moment.
-func (m *membership) hasSuccessor(ctx context.Context) bool {
-	request := &pb.DescribePoolRequest{Pool: []byte(m.pool), Options: new(pb.ReadOptions)}
-	response := new(pb.PoolAnswer)
-	if err := m.client.read(ctx, pb.Pools_Describe_FullMethodName, request, request.Options, response); err != nil {
-		return err.temporary()
-	}
-	return slices.ContainsFunc(response.GetDescribed().GetMembers(), func(member *pb.PoolMember) bool {
-		return string(member.GetInstance()) != m.instance && member.GetSession() != 0 && member.GetState() == pb.PoolMemberState_ACTIVE
-	})
 }
 
 // stopWork ends all work, waits for it, and then lets run leave the pool.

@@ -2,6 +2,7 @@ package oarlock
 
 import (
 	"context"
+	"fmt"
 	"time"
 	"unicode/utf8"
 )
@@ -76,7 +77,7 @@ func (c *Client) JoinPool(ctx context.Context, pool, instance string, work func(
 	if !utf8.ValidString(m.address) || !utf8.ValidString(m.zone) {
 		return newError(ErrInvalid, "the address %q and the zone %q must be UTF-8", m.address, m.zone)
 	}
-	return c.runWorkCall(ctx, m.serve)
+	return c.runWorkCall(ctx, fmt.Sprintf("the instance %q of pool %q", instance, pool), m.serve)
 }
 
 // serve keeps the instance in its pool until the context ends, and returns when all work has returned.

@@ -3,22 +3,21 @@ package oarlock
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
+	"math"
 	"strings"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
 
-// The parts of a queue. Each key is PATH/PART/ID, as in the client for Rust.
+// Parts of a queue. Each key is PATH/PART/ID; proto/oarlock/v1/queue.proto lists them all.
 const (
-	queueItems    = "items"    // the content; the id is the priority and a number from the cluster
-	queueClaims   = "claims"   // the worker, owned by its session
-	queueAttempts = "attempts" // the number of claims so far
-	queuePauses   = "holds"    // the time at which a failed item may be tried again
-	queueDelayed  = "delayed"  // the content of an item that is not due yet; the id is DUE-PRIORITY-RANDOM
-	queueDead     = "dead"     // the content of an item that was set aside
-	queueReasons  = "reasons"  // the reason of the last failure
+	queueItems   = "items"   // the content; the id is the priority and a number from the cluster
+	queueClaims  = "claims"  // the worker, owned by its session
+	queueDelayed = "delayed" // the content of an item that is not due yet
+	queueDead    = "dead"    // the content of an item that was set aside
 
 	defaultAttempts     = 3
 	defaultItemPriority = 100
@@ -35,7 +34,7 @@ const (
 type Queue struct {
 	client   *Client
 	path     string
-	attempts uint64
+	attempts uint32
 	worker   string
 }
 
@@ -44,8 +43,10 @@ type QueueOption func(*Queue)
 
 // WithAttempts sets the number of attempts after which this worker sets an item aside. It is at least 1; the default is 3.
 func WithAttempts(attempts int) QueueOption {
-	return func(q *Queue) { q.attempts = uint64(max(attempts, 1)) }
+	return func(q *Queue) { q.attempts = attemptLimit(attempts) }
 }
+
+func attemptLimit(attempts int) uint32 { return uint32(min(max(attempts, 1), math.MaxInt32)) }
 
 // WithWorkerName names the worker in the output of "oarlock queue ls". The default is the host name and the process id.
 func WithWorkerName(name string) QueueOption {
@@ -62,10 +63,6 @@ func (c *Client) Queue(path string, opts ...QueueOption) *Queue {
 }
 
 func (q *Queue) key(part, id string) string { return q.path + "/" + part + "/" + id }
-
-func (q *Queue) idOf(part string, key []byte) string {
-	return strings.TrimPrefix(string(key), q.key(part, ""))
-}
 
 // ItemOption is an option of [Queue.Put]. Every [WriteOption] is one, too.
 type ItemOption interface{ applyToItem(*itemSettings) }
@@ -86,7 +83,7 @@ func WithItemPriority(priority uint8) ItemOption {
 	return itemOption(func(s *itemSettings) { s.priority = priority })
 }
 
-// WithDelay keeps an item from workers for this time, by the clocks of the processes. It gets another id when it is due.
+// WithDelay keeps an item from workers for this time, by the clocks of the members. It gets another id when it is due.
 func WithDelay(delay time.Duration) ItemOption {
 	return itemOption(func(s *itemSettings) { s.delay = delay })
 }
@@ -97,30 +94,39 @@ func (q *Queue) Put(ctx context.Context, payload []byte, opts ...ItemOption) (id
 	for _, option := range opts {
 		option.applyToItem(&settings)
 	}
-	part := queueItems
-	txn := Txn{Then: []Op{q.opAppend(payload, settings.priority)}}
-	if settings.delay > 0 {
-		part = queueDelayed
-		id = fmt.Sprintf("%020d-%03d-%016x", time.Now().Add(settings.delay).UnixMilli(), settings.priority, rand.Uint64())
-		// The read returns the key. If the idempotency key was used before, that is the key of the first item.
-		txn.Then = []Op{OpPut(q.key(part, id), payload), Query{Key: q.key(part, id), KeysOnly: true}.op()}
+	if needsFallback, err := q.client.needsFallback(ctx); err != nil {
+		return "", err
+	} else if needsFallback {
+		return q.putAsKeys(ctx, payload, settings)
 	}
 
-	request := &pb.TxnRequest{Txn: txn.encode(), Options: new(pb.WriteOptions)}
-	response := new(pb.TxnResponse)
-	if err := q.client.writeWith(ctx, pb.Kv_Txn_FullMethodName, request, request.Options, response, settings.write); err != nil {
+	request := &pb.PutItemRequest{
+		Path:     q.path,
+		Payload:  payload,
+		Priority: proto.Uint32(uint32(settings.priority)),
+		DelayMs:  wholeMilliseconds(settings.delay),
+		Options:  new(pb.WriteOptions),
+	}
+	response := new(pb.PutItemResponse)
+	if err := q.client.writeWith(ctx, pb.Queues_Put_FullMethodName, request, request.Options, response, settings.write); err != nil {
 		return "", err
 	}
-	for _, result := range response.GetResult().GetResults() {
-		key := result.GetSequentialKey()
-		for _, record := range result.GetRange().GetRecords() {
-			key = record.GetKey()
-		}
-		if id, ok := strings.CutPrefix(string(key), q.key(part, "")); ok {
-			return id, nil
-		}
+	if response.GetId() == "" {
+		return "", missingItemID()
 	}
-	return "", newError(ErrUnknown, "the cluster has not kept the id of the item, or its idempotency key belongs to another write")
+	return response.GetId(), nil
+}
+
+func missingItemID() *Error {
+	return newError(ErrUnknown, "the cluster has not kept the id of the item, or its idempotency key belongs to another write")
+}
+
+// wholeMilliseconds rounds up, because zero milliseconds mean none or the default.
+func wholeMilliseconds(duration time.Duration) uint64 {
+	if duration <= 0 {
+		return 0
+	}
+	return uint64((duration - 1).Milliseconds()) + 1
 }
 
 // OpPut returns an operation that adds an item with the default priority, for a [Txn] or for [QueueItem.Complete].

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode"
 )
 
@@ -148,59 +149,13 @@ func WithHealth(health Health) RegisterOption {
 	return registerOption(func(i *Instance) { i.Health = health })
 }
 
-// Registration is an instance in the service registry. Its record is an [Ephemeral] key, which the client also watches for an
-// operator's changes. It is safe for concurrent use.
-type Registration struct {
-	key      *Ephemeral
-	instance Instance
-}
-
-// Register registers an instance of a service until Close, or until the client has gone silent for its session timeout. Both
-// names must be DNS labels in lower case. The context limits only the first write.
-func (c *Client) Register(ctx context.Context, service, instance, address string, port int, opts ...RegisterOption) (*Registration, error) {
-	if err := checkRegistryName("service", service); err != nil {
-		return nil, err
-	}
-	if err := checkRegistryName("instance", instance); err != nil {
-		return nil, err
-	}
-	record := Instance{Name: instance, Address: address, Port: port, Weight: defaultWeight, Health: HealthPassing}
-	for _, option := range opts {
-		option.applyToInstance(&record)
-	}
-	value, err := record.encode()
-	if err != nil {
-		return nil, err
-	}
-	key, err := c.startEphemeral(ctx, registryPrefix+service+"/"+instance, value, new(instanceWriter))
-	if err != nil {
-		return nil, err
-	}
-	return &Registration{key: key, instance: record}, nil
-}
-
-// SetHealth changes the health of the instance, like [Ephemeral.Set]. The reason is for people, and may be empty.
-//
-// An operator's "oarlock service health" stays in effect if it is worse, also under a new session. After "oarlock service
-// deregister", the registration has ended, and SetHealth fails with [ErrNotFound]. If another process registers the same
-// instance, this one returns when that record is gone. A SetHealth in between fails with [ErrRejected], and ends the registration.
-func (r *Registration) SetHealth(ctx context.Context, health Health, reason string) error {
-	record := r.instance
-	record.Health = health
-	record.HealthReason = reason
-	value, err := record.encode()
-	if err != nil {
-		return err
-	}
-	return r.key.Set(ctx, value)
-}
-
-// Close deregisters the instance, like [Ephemeral.Close].
-func (r *Registration) Close() error { return r.key.Close() }
-
 // Service is a copy of the instances of a service, which follows the cluster and keeps its content during an outage. It is
 // safe for concurrent use. Do not modify the slices and maps inside the instances that it returns.
-type Service struct{ prefixView[Instance] }
+type Service struct {
+	prefixView[Instance]
+	expired  map[string]expiredInstance // by key
+	prunedAt time.Time
+}
 
 // Resolve reads the instances of a service, and follows their changes until Close. An unknown service has no instances, and
 // is no error. The context limits only the first read.
@@ -218,7 +173,8 @@ func (c *Client) Resolve(ctx context.Context, service string) (*Service, error) 
 // newService returns a service that is not open yet, and the prefix of its keys.
 func newService(name string) (*Service, string, error) {
 	prefix := registryPrefix + name + "/"
-	s := new(Service)
+	s := &Service{expired: map[string]expiredInstance{}}
+	s.beforeChange = s.noteChangeLocked
 	s.decode = func(record KeyValue) (Instance, bool) {
 		return decodeInstance(strings.TrimPrefix(record.Key, prefix), record.Value)
 	}

@@ -30,6 +30,7 @@ type Routes struct {
 
 // Routes reads the owners of a pool's shards, and follows their changes until Close. The context limits only the first read.
 func (c *Client) Routes(ctx context.Context, pool string) (*Routes, error) {
+	defer c.readiness.awaitView()()
 	r := new(Routes)
 	r.replace(nil)
 	r.confirm()

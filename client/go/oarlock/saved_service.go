@@ -43,6 +43,7 @@ func (c *Client) ResolveSaved(ctx context.Context, service, path string) (*Servi
 		return nil, err
 	}
 
+	defer c.readiness.awaitView()()
 	limited := ctx
 	if saved != nil {
 		var cancel context.CancelFunc

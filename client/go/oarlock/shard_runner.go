@@ -99,14 +99,15 @@ func (r *shardRunner) run() {
 		}
 		ctx, stop := context.WithCancelCause(r.workCtx)
 		r.stopStep = stop
-		step := r.nextStepLocked()
+		step := r.nextStepLocked(ctx)
 		r.mu.Unlock()
 		step(ctx)
 		stop(nil)
 	}
 }
 
-func (r *shardRunner) nextStepLocked() func(context.Context) {
+// nextStepLocked returns the step that is to run with stepCtx.
+func (r *shardRunner) nextStepLocked(stepCtx context.Context) func(context.Context) {
 	s := r.session
 	epoch := r.epoch
 	var becameValid <-chan struct{}
@@ -119,7 +120,7 @@ func (r *shardRunner) nextStepLocked() func(context.Context) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.checkValidityLocked() {
-			shard := &Shard{s.newHoldLocked(Guard{Kind: GuardShard, Name: r.pool, Shard: r.name, Token: epoch})}
+			shard := &Shard{s.newHoldLocked(stepCtx, Guard{Kind: GuardShard, Name: r.pool, Shard: r.name, Token: epoch})}
 			r.hold = shard.hold
 			return func(ctx context.Context) { r.runWork(ctx, shard) }
 		}

@@ -2,23 +2,36 @@ package oarlock
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 )
 
-// Shutdown closes the client gracefully, within the time of the context:
+// ShutdownTimeout is the usual limit for [Client.Shutdown]. It is below the 30 seconds after which Kubernetes kills a pod.
+const ShutdownTimeout = 25 * time.Second
+
+// errShuttingDown is the cause with which Shutdown ends a wait for new work.
+var errShuttingDown = errors.New("oarlock: the client is shutting down")
+
+// Shutdown closes the client gracefully, within the time of the context. Give that [ShutdownTimeout] or another limit.
 //
-//  1. It stops all calls of [Client.Lead] and [Client.JoinPool] as if their contexts had ended, and waits for them.
-//  2. It waits until the program has called Release on every [Lock], also on lost ones. It does not interrupt their holders, but
-//     calls that would get a further lock fail with [ErrClosed].
-//  3. It closes the client and its session, like [Client.Close].
+//  1. It ends [Client.Ready], and sets all registrations to draining. Calls that ask or wait for a lock, a lead, an item or a run fail
+//     with [ErrClosed]. Only running work can still get a lock, with a context that is derived from its hold's.
+//  2. It asks all work to stop: it closes the Stopping channel of each hold, and ends the calls of [Client.Lead] and [Client.JoinPool]
+//     as if their contexts had ended. A shard stops when its next owner is ready, or when half of the time has passed.
+//  3. It waits for those calls and for [Client.Once], and until the program has ended every [Lock] and [QueueItem], also lost ones.
+//  4. It closes the client and its session, like [Client.Close].
 //
 // Until the last step, holds stay valid, and work can save its state. If the context ends first, Shutdown ends all holds, closes
 // the client, and returns an error that matches the context's. Others then take over only when the session has expired.
 func (c *Client) Shutdown(ctx context.Context) error {
-	callsEnded := c.workCalls.drain()
 	c.stopWork()
-	isIdle := c.awaitDrained(ctx, callsEnded) && c.awaitDrained(ctx, c.heldLocks.drain())
+	if deadline, ok := ctx.Deadline(); ok {
+		defer time.AfterFunc(time.Until(deadline)/2, c.stopHandOver).Stop()
+	}
+
+	// The calls come first, because they may still take locks.
+	isIdle := c.awaitDrained(ctx, c.workCalls.drain()) && c.awaitDrained(ctx, c.heldLocks.drain())
 	// If another call is closing the client, that one decides about the session.
 	if isIdle || c.ctx.Err() != nil {
 		return c.close(ctx, func(s *session) *Error { return s.closeAtCluster(ctx) }).orNil()
@@ -38,9 +51,10 @@ func (c *Client) awaitDrained(ctx context.Context, drained <-chan struct{}) bool
 	return isClosed(drained)
 }
 
-// Close ends all calls, holds and iterators at once. Later calls fail with [ErrClosed]. When the functions of [Client.Lead] and
-// [Client.JoinPool] have returned, it closes the session. The cluster then releases the client's locks and shards, and deletes its
-// ephemeral keys. Close cannot see work under other locks, so stop that first, or use [Client.Shutdown].
+// Close ends all calls, holds and iterators at once. Later calls fail with [ErrClosed]. When the functions of [Client.Lead],
+// [Client.JoinPool] and [Client.Once] have returned, it closes the session. The cluster then releases the client's locks, items and
+// shards, and deletes its ephemeral keys. Close does not wait for work on items or under other locks, so a service should end with
+// [Client.Shutdown].
 //
 // Close waits for those functions, and then for the cluster, each at most for the shorter of the two timeouts in [Config]. After
 // an error the session expires by itself. Close may be called more than once, and after Shutdown.
@@ -50,7 +64,7 @@ func (c *Client) Close() error {
 		case <-c.workCalls.drain():
 			return s.closeAtCluster(context.Background())
 		case <-time.After(min(c.config.Timeout, s.timeout)):
-			return sessionLeftOpen("a function of Lead or JoinPool is still running", nil)
+			return sessionLeftOpen("a function of Lead, JoinPool or Once is still running", nil)
 		}
 	}).orNil()
 }
@@ -105,19 +119,48 @@ func isClosed(channel <-chan struct{}) bool {
 	}
 }
 
-// runWorkCall runs a call of Lead or JoinPool, with a context that also ends when Shutdown begins.
-func (c *Client) runWorkCall(ctx context.Context, call func(context.Context) error) error {
-	if !c.workCalls.add() {
+// untilShutdown returns the context for a wait for new work. A call that Shutdown interrupts by it fails with ErrClosed.
+func (c *Client) untilShutdown(parent context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(parent)
+	if c.workCtx.Err() != nil {
+		cancel(errShuttingDown)
+	}
+	stop := context.AfterFunc(c.workCtx, func() { cancel(errShuttingDown) })
+	return ctx, func() {
+		stop()
+		cancel(nil)
+	}
+}
+
+// runWorkCall runs a call of Lead or JoinPool, with a context that also ends when Shutdown begins. Health reports its error until
+// the next call with the same subject.
+func (c *Client) runWorkCall(ctx context.Context, subject string, call func(context.Context) error) error {
+	if c.workCtx.Err() != nil || !c.workCalls.add() {
 		return closedError("the client")
 	}
 	defer c.workCalls.done()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(c.workCtx, cancel)()
-	return call(ctx)
+
+	c.noteWorkEnd(subject, nil)
+	err := call(ctx)
+	if ctx.Err() == nil && !errors.Is(err, ErrTaken) {
+		c.noteWorkEnd(subject, err)
+	}
+	return err
 }
 
-// workCounter counts running work, and admits no more once somebody waits for its end.
+// cleanUp runs f in the background, and makes Shutdown wait for it. The caller must be counted in heldLocks.
+func (c *Client) cleanUp(f func()) {
+	c.heldLocks.add()
+	c.spawnOrRun(func() {
+		defer c.heldLocks.done()
+		f()
+	})
+}
+
+// workCounter counts running work. Once somebody has seen the end of all work, it admits no more.
 type workCounter struct {
 	mu      sync.Mutex
 	count   int
@@ -128,7 +171,7 @@ type workCounter struct {
 func (w *workCounter) add() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.drained != nil {
+	if w.drained != nil && w.count == 0 {
 		return false
 	}
 	w.count++

@@ -59,9 +59,6 @@ type streamRun struct {
 var errStreamStalled = newError(ErrNotProposed, "the member has not served the stream in time")
 
 // follow runs the stream until an error that no other member would cure. It never returns nil.
-//
-// A stream that has worked also outlasts a refused login if the credentials are in a file, because an operator cannot change
-// the password and the file at the same moment.
 func (s stream[T]) follow(ctx context.Context, c *Client) *Error {
 	run := streamRun{silenceLimit: s.silence}
 	for {
@@ -71,13 +68,19 @@ func (s stream[T]) follow(ctx context.Context, c *Client) *Error {
 		err := s.followOnce(ctx, c, &run)
 		switch {
 		case err == nil:
-		case !run.hasWorked || !err.loginFailed || c.config.PasswordFile == "" && c.config.TokenFile == "":
+		case !run.hasWorked || !c.mayLogInLater(err):
 			return err
 		default:
 			c.warnOfRetry("oarlock: a stream is paused until the login works again", "method", s.method, "error", err.Message)
 			c.sleep(ctx, retryPause)
 		}
 	}
+}
+
+// mayLogInLater reports whether the error is a refused login with credentials from a file. Background work that has succeeded before
+// outlasts that, because an operator cannot change the password and the file at the same moment.
+func (c *Client) mayLogInLater(err *Error) bool {
+	return err.loginFailed && (c.config.PasswordFile != "" || c.config.TokenFile != "")
 }
 
 // followOnce waits for the stream's turn, and runs it at one member. It returns nil if the stream should be opened again.
@@ -160,7 +163,7 @@ func (s stream[T]) receive(ctx context.Context, l *link, token *loginToken, run 
 			case errLinkSilent:
 				return newError(ErrNotProposed, "%s was silent for %v", l.member, s.silence)
 			}
-			return errorFromStatus(err, messages.Trailer(), l.member)
+			return retryAtLaggingMember(s.method, errorFromStatus(err, messages.Trailer(), l.member))
 		}
 		// The time that the program takes is not silence.
 		silence.stop()

@@ -105,10 +105,27 @@ type prefixView[T any] struct {
 	// decode reports false for a key that is to be left out.
 	decode  func(KeyValue) (T, bool)
 	entries map[string]T
+	// beforeChange, if set, is called under the mutex before an entry changes.
+	beforeChange func(key string, change entryChange)
+}
+
+// entryChange says why an entry of a prefixView changes.
+type entryChange int
+
+const (
+	entryWritten entryChange = iota // somebody has set or deleted the key, or closed its session
+	entryLost                       // its session has expired, or it is missing after a gap in the history
+)
+
+func (v *prefixView[T]) announceLocked(key string, change entryChange) {
+	if v.beforeChange != nil {
+		v.beforeChange(key, change)
+	}
 }
 
 // open reads the keys, and then follows them in the background.
 func (v *prefixView[T]) open(ctx context.Context, c *Client, kind, name, prefix string) error {
+	defer c.readiness.awaitView()()
 	epoch, err := v.load(ctx, c, prefix)
 	if err != nil {
 		return err
@@ -191,8 +208,15 @@ func (v *prefixView[T]) apply(events *pb.WatchFrame_Events) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, event := range events.GetEvents() {
+		key := string(event.GetRecord().GetKey())
+		change := entryWritten
+		if event.GetCause() == pb.WatchEvent_EXPIRED {
+			change = entryLost
+		}
+		v.announceLocked(key, change)
+
 		if event.GetKind() == pb.WatchEvent_DELETE {
-			delete(v.entries, string(event.GetRecord().GetKey()))
+			delete(v.entries, key)
 		} else {
 			v.store(v.entries, decodeKeyValue(event.GetRecord()))
 		}
@@ -205,6 +229,13 @@ func (v *prefixView[T]) apply(events *pb.WatchFrame_Events) {
 func (v *prefixView[T]) replace(entries map[string]T, revision uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	for key := range v.entries {
+		v.announceLocked(key, entryLost)
+	}
+	for key := range entries {
+		v.announceLocked(key, entryWritten)
+	}
+
 	v.confirm()
 	v.entries = entries
 	v.revision = revision

@@ -132,7 +132,7 @@ func (c *Client) invokeWrite(ctx context.Context, call *call, response responseW
 		return newError(ErrInvalid, "the request is too large: it has %d bytes, and members accept 1.5 MiB by default", size)
 	}
 	// A large request that is cut off on its way would have an unknown outcome.
-	call.extraTime = time.Duration(size>>20) * time.Second
+	call.extraTime += time.Duration(size>>20) * time.Second
 	if call.write.Idempotency == nil {
 		call.write.Idempotency = &pb.IdempotencyKey{Key: make([]byte, 16)}
 		rand.Read(call.write.Idempotency.Key)

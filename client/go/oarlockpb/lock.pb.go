@@ -2519,6 +2519,176 @@ func (*ClaimState_Token) isClaimState_State() {}
 
 func (*ClaimState_Lost) isClaimState_State() {}
 
+type FollowLeaderRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// To resume a stream without a gap: the `header.revision` of its last message. The stream then begins with the
+	// changes after it, or with the present leader if those are compacted. Use 0 after a failover or a recovery.
+	After         uint64 `protobuf:"varint,2,opt,name=after,proto3" json:"after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FollowLeaderRequest) Reset() {
+	*x = FollowLeaderRequest{}
+	mi := &file_oarlock_v1_lock_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FollowLeaderRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FollowLeaderRequest) ProtoMessage() {}
+
+func (x *FollowLeaderRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_oarlock_v1_lock_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FollowLeaderRequest.ProtoReflect.Descriptor instead.
+func (*FollowLeaderRequest) Descriptor() ([]byte, []int) {
+	return file_oarlock_v1_lock_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *FollowLeaderRequest) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *FollowLeaderRequest) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+// The leaders of an election up to `header.revision`.
+type LeaderStates struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Header *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// In order. A state may equal the one before it; skip it then.
+	Leaders       []*LeaderState `protobuf:"bytes,2,rep,name=leaders,proto3" json:"leaders,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaderStates) Reset() {
+	*x = LeaderStates{}
+	mi := &file_oarlock_v1_lock_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaderStates) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaderStates) ProtoMessage() {}
+
+func (x *LeaderStates) ProtoReflect() protoreflect.Message {
+	mi := &file_oarlock_v1_lock_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaderStates.ProtoReflect.Descriptor instead.
+func (*LeaderStates) Descriptor() ([]byte, []int) {
+	return file_oarlock_v1_lock_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *LeaderStates) GetHeader() *Header {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *LeaderStates) GetLeaders() []*LeaderState {
+	if x != nil {
+		return x.Leaders
+	}
+	return nil
+}
+
+type LeaderState struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The fencing token of the lead; 0: the election is vacant.
+	Token uint64 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
+	// The value with which the leader has campaigned, or which it has proclaimed since.
+	Value         []byte `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	Claim         *Claim `protobuf:"bytes,3,opt,name=claim,proto3" json:"claim,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaderState) Reset() {
+	*x = LeaderState{}
+	mi := &file_oarlock_v1_lock_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaderState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaderState) ProtoMessage() {}
+
+func (x *LeaderState) ProtoReflect() protoreflect.Message {
+	mi := &file_oarlock_v1_lock_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaderState.ProtoReflect.Descriptor instead.
+func (*LeaderState) Descriptor() ([]byte, []int) {
+	return file_oarlock_v1_lock_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *LeaderState) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *LeaderState) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *LeaderState) GetClaim() *Claim {
+	if x != nil {
+		return x.Claim
+	}
+	return nil
+}
+
 type ObjectResult_Granted struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The same for all objects of one request.
@@ -2529,7 +2699,7 @@ type ObjectResult_Granted struct {
 
 func (x *ObjectResult_Granted) Reset() {
 	*x = ObjectResult_Granted{}
-	mi := &file_oarlock_v1_lock_proto_msgTypes[31]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2541,7 +2711,7 @@ func (x *ObjectResult_Granted) String() string {
 func (*ObjectResult_Granted) ProtoMessage() {}
 
 func (x *ObjectResult_Granted) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_lock_proto_msgTypes[31]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2577,7 +2747,7 @@ type ObjectResult_Queued struct {
 
 func (x *ObjectResult_Queued) Reset() {
 	*x = ObjectResult_Queued{}
-	mi := &file_oarlock_v1_lock_proto_msgTypes[32]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2589,7 +2759,7 @@ func (x *ObjectResult_Queued) String() string {
 func (*ObjectResult_Queued) ProtoMessage() {}
 
 func (x *ObjectResult_Queued) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_lock_proto_msgTypes[32]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2629,7 +2799,7 @@ type ObjectResult_Ahead struct {
 
 func (x *ObjectResult_Ahead) Reset() {
 	*x = ObjectResult_Ahead{}
-	mi := &file_oarlock_v1_lock_proto_msgTypes[33]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2641,7 +2811,7 @@ func (x *ObjectResult_Ahead) String() string {
 func (*ObjectResult_Ahead) ProtoMessage() {}
 
 func (x *ObjectResult_Ahead) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_lock_proto_msgTypes[33]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2682,7 +2852,7 @@ type ObjectAnswer_Objects struct {
 
 func (x *ObjectAnswer_Objects) Reset() {
 	*x = ObjectAnswer_Objects{}
-	mi := &file_oarlock_v1_lock_proto_msgTypes[34]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2694,7 +2864,7 @@ func (x *ObjectAnswer_Objects) String() string {
 func (*ObjectAnswer_Objects) ProtoMessage() {}
 
 func (x *ObjectAnswer_Objects) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_lock_proto_msgTypes[34]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2735,7 +2905,7 @@ type ObjectAnswer_Places struct {
 
 func (x *ObjectAnswer_Places) Reset() {
 	*x = ObjectAnswer_Places{}
-	mi := &file_oarlock_v1_lock_proto_msgTypes[35]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2747,7 +2917,7 @@ func (x *ObjectAnswer_Places) String() string {
 func (*ObjectAnswer_Places) ProtoMessage() {}
 
 func (x *ObjectAnswer_Places) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_lock_proto_msgTypes[35]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2787,7 +2957,7 @@ type PlaceState_Waiting struct {
 
 func (x *PlaceState_Waiting) Reset() {
 	*x = PlaceState_Waiting{}
-	mi := &file_oarlock_v1_lock_proto_msgTypes[36]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2799,7 +2969,7 @@ func (x *PlaceState_Waiting) String() string {
 func (*PlaceState_Waiting) ProtoMessage() {}
 
 func (x *PlaceState_Waiting) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_lock_proto_msgTypes[36]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2832,7 +3002,7 @@ type PlaceState_Holding struct {
 
 func (x *PlaceState_Holding) Reset() {
 	*x = PlaceState_Holding{}
-	mi := &file_oarlock_v1_lock_proto_msgTypes[37]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2844,7 +3014,7 @@ func (x *PlaceState_Holding) String() string {
 func (*PlaceState_Holding) ProtoMessage() {}
 
 func (x *PlaceState_Holding) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_lock_proto_msgTypes[37]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2884,7 +3054,7 @@ type PlaceState_Withheld struct {
 
 func (x *PlaceState_Withheld) Reset() {
 	*x = PlaceState_Withheld{}
-	mi := &file_oarlock_v1_lock_proto_msgTypes[38]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2896,7 +3066,7 @@ func (x *PlaceState_Withheld) String() string {
 func (*PlaceState_Withheld) ProtoMessage() {}
 
 func (x *PlaceState_Withheld) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_lock_proto_msgTypes[38]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2932,7 +3102,7 @@ type WaitGraph_Wait struct {
 
 func (x *WaitGraph_Wait) Reset() {
 	*x = WaitGraph_Wait{}
-	mi := &file_oarlock_v1_lock_proto_msgTypes[39]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2944,7 +3114,7 @@ func (x *WaitGraph_Wait) String() string {
 func (*WaitGraph_Wait) ProtoMessage() {}
 
 func (x *WaitGraph_Wait) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_lock_proto_msgTypes[39]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2997,7 +3167,7 @@ type WaitGraph_Circle struct {
 
 func (x *WaitGraph_Circle) Reset() {
 	*x = WaitGraph_Circle{}
-	mi := &file_oarlock_v1_lock_proto_msgTypes[40]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3009,7 +3179,7 @@ func (x *WaitGraph_Circle) String() string {
 func (*WaitGraph_Circle) ProtoMessage() {}
 
 func (x *WaitGraph_Circle) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_lock_proto_msgTypes[40]
+	mi := &file_oarlock_v1_lock_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3244,7 +3414,17 @@ const file_oarlock_v1_lock_proto_rawDesc = "" +
 	"\tPREEMPTED\x10\x04\x12\x0e\n" +
 	"\n" +
 	"HANDED_OFF\x10\x05B\a\n" +
-	"\x05state2\xa3\b\n" +
+	"\x05state\"?\n" +
+	"\x13FollowLeaderRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x14\n" +
+	"\x05after\x18\x02 \x01(\x04R\x05after\"m\n" +
+	"\fLeaderStates\x12*\n" +
+	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header\x121\n" +
+	"\aleaders\x18\x02 \x03(\v2\x17.oarlock.v1.LeaderStateR\aleaders\"b\n" +
+	"\vLeaderState\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\x12'\n" +
+	"\x05claim\x18\x03 \x01(\v2\x11.oarlock.v1.ClaimR\x05claim2\xf0\b\n" +
 	"\x05Locks\x12A\n" +
 	"\aAcquire\x12\x1a.oarlock.v1.AcquireRequest\x1a\x1a.oarlock.v1.ObjectResponse\x12A\n" +
 	"\aRelease\x12\x1a.oarlock.v1.ReleaseRequest\x1a\x1a.oarlock.v1.ObjectResponse\x12?\n" +
@@ -3260,7 +3440,8 @@ const file_oarlock_v1_lock_proto_rawDesc = "" +
 	"\x04List\x12\x1e.oarlock.v1.ListObjectsRequest\x1a\x18.oarlock.v1.ObjectAnswer\x12J\n" +
 	"\tOfSession\x12#.oarlock.v1.ObjectsOfSessionRequest\x1a\x18.oarlock.v1.ObjectAnswer\x127\n" +
 	"\x03Why\x12\x16.oarlock.v1.WhyRequest\x1a\x18.oarlock.v1.ObjectAnswer\x12L\n" +
-	"\rFollowSession\x12 .oarlock.v1.FollowSessionRequest\x1a\x17.oarlock.v1.ClaimStates0\x01b\x06proto3"
+	"\rFollowSession\x12 .oarlock.v1.FollowSessionRequest\x1a\x17.oarlock.v1.ClaimStates0\x01\x12K\n" +
+	"\fFollowLeader\x12\x1f.oarlock.v1.FollowLeaderRequest\x1a\x18.oarlock.v1.LeaderStates0\x01b\x06proto3"
 
 var (
 	file_oarlock_v1_lock_proto_rawDescOnce sync.Once
@@ -3275,7 +3456,7 @@ func file_oarlock_v1_lock_proto_rawDescGZIP() []byte {
 }
 
 var file_oarlock_v1_lock_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_oarlock_v1_lock_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_oarlock_v1_lock_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_oarlock_v1_lock_proto_goTypes = []any{
 	(HoldMode_Mode)(0),               // 0: oarlock.v1.HoldMode.Mode
 	(ClaimState_Loss)(0),             // 1: oarlock.v1.ClaimState.Loss
@@ -3310,48 +3491,51 @@ var file_oarlock_v1_lock_proto_goTypes = []any{
 	(*FollowSessionRequest)(nil),     // 30: oarlock.v1.FollowSessionRequest
 	(*ClaimStates)(nil),              // 31: oarlock.v1.ClaimStates
 	(*ClaimState)(nil),               // 32: oarlock.v1.ClaimState
-	(*ObjectResult_Granted)(nil),     // 33: oarlock.v1.ObjectResult.Granted
-	(*ObjectResult_Queued)(nil),      // 34: oarlock.v1.ObjectResult.Queued
-	(*ObjectResult_Ahead)(nil),       // 35: oarlock.v1.ObjectResult.Ahead
-	(*ObjectAnswer_Objects)(nil),     // 36: oarlock.v1.ObjectAnswer.Objects
-	(*ObjectAnswer_Places)(nil),      // 37: oarlock.v1.ObjectAnswer.Places
-	(*PlaceState_Waiting)(nil),       // 38: oarlock.v1.PlaceState.Waiting
-	(*PlaceState_Holding)(nil),       // 39: oarlock.v1.PlaceState.Holding
-	(*PlaceState_Withheld)(nil),      // 40: oarlock.v1.PlaceState.Withheld
-	(*WaitGraph_Wait)(nil),           // 41: oarlock.v1.WaitGraph.Wait
-	(*WaitGraph_Circle)(nil),         // 42: oarlock.v1.WaitGraph.Circle
-	(*ObjectKind)(nil),               // 43: oarlock.v1.ObjectKind
-	(*Claim)(nil),                    // 44: oarlock.v1.Claim
-	(*WriteOptions)(nil),             // 45: oarlock.v1.WriteOptions
-	(*Header)(nil),                   // 46: oarlock.v1.Header
-	(*ReadOptions)(nil),              // 47: oarlock.v1.ReadOptions
+	(*FollowLeaderRequest)(nil),      // 33: oarlock.v1.FollowLeaderRequest
+	(*LeaderStates)(nil),             // 34: oarlock.v1.LeaderStates
+	(*LeaderState)(nil),              // 35: oarlock.v1.LeaderState
+	(*ObjectResult_Granted)(nil),     // 36: oarlock.v1.ObjectResult.Granted
+	(*ObjectResult_Queued)(nil),      // 37: oarlock.v1.ObjectResult.Queued
+	(*ObjectResult_Ahead)(nil),       // 38: oarlock.v1.ObjectResult.Ahead
+	(*ObjectAnswer_Objects)(nil),     // 39: oarlock.v1.ObjectAnswer.Objects
+	(*ObjectAnswer_Places)(nil),      // 40: oarlock.v1.ObjectAnswer.Places
+	(*PlaceState_Waiting)(nil),       // 41: oarlock.v1.PlaceState.Waiting
+	(*PlaceState_Holding)(nil),       // 42: oarlock.v1.PlaceState.Holding
+	(*PlaceState_Withheld)(nil),      // 43: oarlock.v1.PlaceState.Withheld
+	(*WaitGraph_Wait)(nil),           // 44: oarlock.v1.WaitGraph.Wait
+	(*WaitGraph_Circle)(nil),         // 45: oarlock.v1.WaitGraph.Circle
+	(*ObjectKind)(nil),               // 46: oarlock.v1.ObjectKind
+	(*Claim)(nil),                    // 47: oarlock.v1.Claim
+	(*WriteOptions)(nil),             // 48: oarlock.v1.WriteOptions
+	(*Header)(nil),                   // 49: oarlock.v1.Header
+	(*ReadOptions)(nil),              // 50: oarlock.v1.ReadOptions
 }
 var file_oarlock_v1_lock_proto_depIdxs = []int32{
 	0,  // 0: oarlock.v1.HoldMode.mode:type_name -> oarlock.v1.HoldMode.Mode
-	43, // 1: oarlock.v1.ObjectPart.kind:type_name -> oarlock.v1.ObjectKind
+	46, // 1: oarlock.v1.ObjectPart.kind:type_name -> oarlock.v1.ObjectKind
 	2,  // 2: oarlock.v1.ObjectPart.mode:type_name -> oarlock.v1.HoldMode
 	3,  // 3: oarlock.v1.AcquireRequest.parts:type_name -> oarlock.v1.ObjectPart
-	44, // 4: oarlock.v1.AcquireRequest.claim:type_name -> oarlock.v1.Claim
-	45, // 5: oarlock.v1.AcquireRequest.options:type_name -> oarlock.v1.WriteOptions
-	44, // 6: oarlock.v1.Held.claim:type_name -> oarlock.v1.Claim
+	47, // 4: oarlock.v1.AcquireRequest.claim:type_name -> oarlock.v1.Claim
+	48, // 5: oarlock.v1.AcquireRequest.options:type_name -> oarlock.v1.WriteOptions
+	47, // 6: oarlock.v1.Held.claim:type_name -> oarlock.v1.Claim
 	5,  // 7: oarlock.v1.ReleaseRequest.holds:type_name -> oarlock.v1.Held
-	45, // 8: oarlock.v1.ReleaseRequest.options:type_name -> oarlock.v1.WriteOptions
-	44, // 9: oarlock.v1.CancelRequest.claim:type_name -> oarlock.v1.Claim
-	45, // 10: oarlock.v1.CancelRequest.options:type_name -> oarlock.v1.WriteOptions
+	48, // 8: oarlock.v1.ReleaseRequest.options:type_name -> oarlock.v1.WriteOptions
+	47, // 9: oarlock.v1.CancelRequest.claim:type_name -> oarlock.v1.Claim
+	48, // 10: oarlock.v1.CancelRequest.options:type_name -> oarlock.v1.WriteOptions
 	5,  // 11: oarlock.v1.DowngradeRequest.held:type_name -> oarlock.v1.Held
-	45, // 12: oarlock.v1.DowngradeRequest.options:type_name -> oarlock.v1.WriteOptions
+	48, // 12: oarlock.v1.DowngradeRequest.options:type_name -> oarlock.v1.WriteOptions
 	5,  // 13: oarlock.v1.UpgradeRequest.held:type_name -> oarlock.v1.Held
-	45, // 14: oarlock.v1.UpgradeRequest.options:type_name -> oarlock.v1.WriteOptions
-	45, // 15: oarlock.v1.RequestRevocationRequest.options:type_name -> oarlock.v1.WriteOptions
-	44, // 16: oarlock.v1.RevokeRequest.claim:type_name -> oarlock.v1.Claim
-	45, // 17: oarlock.v1.RevokeRequest.options:type_name -> oarlock.v1.WriteOptions
+	48, // 14: oarlock.v1.UpgradeRequest.options:type_name -> oarlock.v1.WriteOptions
+	48, // 15: oarlock.v1.RequestRevocationRequest.options:type_name -> oarlock.v1.WriteOptions
+	47, // 16: oarlock.v1.RevokeRequest.claim:type_name -> oarlock.v1.Claim
+	48, // 17: oarlock.v1.RevokeRequest.options:type_name -> oarlock.v1.WriteOptions
 	5,  // 18: oarlock.v1.SetLockDelayRequest.held:type_name -> oarlock.v1.Held
-	45, // 19: oarlock.v1.SetLockDelayRequest.options:type_name -> oarlock.v1.WriteOptions
+	48, // 19: oarlock.v1.SetLockDelayRequest.options:type_name -> oarlock.v1.WriteOptions
 	5,  // 20: oarlock.v1.ProclaimRequest.held:type_name -> oarlock.v1.Held
-	45, // 21: oarlock.v1.ProclaimRequest.options:type_name -> oarlock.v1.WriteOptions
+	48, // 21: oarlock.v1.ProclaimRequest.options:type_name -> oarlock.v1.WriteOptions
 	5,  // 22: oarlock.v1.HandoffRequest.held:type_name -> oarlock.v1.Held
-	44, // 23: oarlock.v1.HandoffRequest.to:type_name -> oarlock.v1.Claim
-	45, // 24: oarlock.v1.HandoffRequest.options:type_name -> oarlock.v1.WriteOptions
+	47, // 23: oarlock.v1.HandoffRequest.to:type_name -> oarlock.v1.Claim
+	48, // 24: oarlock.v1.HandoffRequest.options:type_name -> oarlock.v1.WriteOptions
 	4,  // 25: oarlock.v1.ObjectOp.acquire:type_name -> oarlock.v1.AcquireRequest
 	6,  // 26: oarlock.v1.ObjectOp.release:type_name -> oarlock.v1.ReleaseRequest
 	7,  // 27: oarlock.v1.ObjectOp.cancel:type_name -> oarlock.v1.CancelRequest
@@ -3362,81 +3546,86 @@ var file_oarlock_v1_lock_proto_depIdxs = []int32{
 	12, // 32: oarlock.v1.ObjectOp.set_lock_delay:type_name -> oarlock.v1.SetLockDelayRequest
 	13, // 33: oarlock.v1.ObjectOp.proclaim:type_name -> oarlock.v1.ProclaimRequest
 	14, // 34: oarlock.v1.ObjectOp.handoff:type_name -> oarlock.v1.HandoffRequest
-	46, // 35: oarlock.v1.ObjectResponse.header:type_name -> oarlock.v1.Header
+	49, // 35: oarlock.v1.ObjectResponse.header:type_name -> oarlock.v1.Header
 	17, // 36: oarlock.v1.ObjectResponse.result:type_name -> oarlock.v1.ObjectResult
-	33, // 37: oarlock.v1.ObjectResult.granted:type_name -> oarlock.v1.ObjectResult.Granted
-	34, // 38: oarlock.v1.ObjectResult.queued:type_name -> oarlock.v1.ObjectResult.Queued
-	47, // 39: oarlock.v1.DescribeObjectRequest.options:type_name -> oarlock.v1.ReadOptions
-	47, // 40: oarlock.v1.ListObjectsRequest.options:type_name -> oarlock.v1.ReadOptions
-	47, // 41: oarlock.v1.ObjectsOfSessionRequest.options:type_name -> oarlock.v1.ReadOptions
-	47, // 42: oarlock.v1.WhyRequest.options:type_name -> oarlock.v1.ReadOptions
+	36, // 37: oarlock.v1.ObjectResult.granted:type_name -> oarlock.v1.ObjectResult.Granted
+	37, // 38: oarlock.v1.ObjectResult.queued:type_name -> oarlock.v1.ObjectResult.Queued
+	50, // 39: oarlock.v1.DescribeObjectRequest.options:type_name -> oarlock.v1.ReadOptions
+	50, // 40: oarlock.v1.ListObjectsRequest.options:type_name -> oarlock.v1.ReadOptions
+	50, // 41: oarlock.v1.ObjectsOfSessionRequest.options:type_name -> oarlock.v1.ReadOptions
+	50, // 42: oarlock.v1.WhyRequest.options:type_name -> oarlock.v1.ReadOptions
 	18, // 43: oarlock.v1.ObjectQuery.describe:type_name -> oarlock.v1.DescribeObjectRequest
 	19, // 44: oarlock.v1.ObjectQuery.list:type_name -> oarlock.v1.ListObjectsRequest
 	20, // 45: oarlock.v1.ObjectQuery.of_session:type_name -> oarlock.v1.ObjectsOfSessionRequest
 	21, // 46: oarlock.v1.ObjectQuery.why:type_name -> oarlock.v1.WhyRequest
-	46, // 47: oarlock.v1.ObjectAnswer.header:type_name -> oarlock.v1.Header
+	49, // 47: oarlock.v1.ObjectAnswer.header:type_name -> oarlock.v1.Header
 	25, // 48: oarlock.v1.ObjectAnswer.described:type_name -> oarlock.v1.ObjectInfo
-	36, // 49: oarlock.v1.ObjectAnswer.listed:type_name -> oarlock.v1.ObjectAnswer.Objects
-	37, // 50: oarlock.v1.ObjectAnswer.of_session:type_name -> oarlock.v1.ObjectAnswer.Places
+	39, // 49: oarlock.v1.ObjectAnswer.listed:type_name -> oarlock.v1.ObjectAnswer.Objects
+	40, // 50: oarlock.v1.ObjectAnswer.of_session:type_name -> oarlock.v1.ObjectAnswer.Places
 	29, // 51: oarlock.v1.ObjectAnswer.why:type_name -> oarlock.v1.WaitGraph
-	43, // 52: oarlock.v1.ObjectSummary.kind:type_name -> oarlock.v1.ObjectKind
+	46, // 52: oarlock.v1.ObjectSummary.kind:type_name -> oarlock.v1.ObjectKind
 	24, // 53: oarlock.v1.ObjectInfo.summary:type_name -> oarlock.v1.ObjectSummary
 	26, // 54: oarlock.v1.ObjectInfo.holders:type_name -> oarlock.v1.ObjectPlace
 	26, // 55: oarlock.v1.ObjectInfo.withheld:type_name -> oarlock.v1.ObjectPlace
 	26, // 56: oarlock.v1.ObjectInfo.queue:type_name -> oarlock.v1.ObjectPlace
-	44, // 57: oarlock.v1.ObjectPlace.claim:type_name -> oarlock.v1.Claim
+	47, // 57: oarlock.v1.ObjectPlace.claim:type_name -> oarlock.v1.Claim
 	2,  // 58: oarlock.v1.ObjectPlace.mode:type_name -> oarlock.v1.HoldMode
 	27, // 59: oarlock.v1.ObjectPlace.state:type_name -> oarlock.v1.PlaceState
-	38, // 60: oarlock.v1.PlaceState.waiting:type_name -> oarlock.v1.PlaceState.Waiting
-	39, // 61: oarlock.v1.PlaceState.holding:type_name -> oarlock.v1.PlaceState.Holding
-	40, // 62: oarlock.v1.PlaceState.withheld:type_name -> oarlock.v1.PlaceState.Withheld
+	41, // 60: oarlock.v1.PlaceState.waiting:type_name -> oarlock.v1.PlaceState.Waiting
+	42, // 61: oarlock.v1.PlaceState.holding:type_name -> oarlock.v1.PlaceState.Holding
+	43, // 62: oarlock.v1.PlaceState.withheld:type_name -> oarlock.v1.PlaceState.Withheld
 	26, // 63: oarlock.v1.NamedPlace.place:type_name -> oarlock.v1.ObjectPlace
-	41, // 64: oarlock.v1.WaitGraph.edges:type_name -> oarlock.v1.WaitGraph.Wait
-	42, // 65: oarlock.v1.WaitGraph.circles:type_name -> oarlock.v1.WaitGraph.Circle
-	46, // 66: oarlock.v1.ClaimStates.header:type_name -> oarlock.v1.Header
+	44, // 64: oarlock.v1.WaitGraph.edges:type_name -> oarlock.v1.WaitGraph.Wait
+	45, // 65: oarlock.v1.WaitGraph.circles:type_name -> oarlock.v1.WaitGraph.Circle
+	49, // 66: oarlock.v1.ClaimStates.header:type_name -> oarlock.v1.Header
 	32, // 67: oarlock.v1.ClaimStates.claims:type_name -> oarlock.v1.ClaimState
 	1,  // 68: oarlock.v1.ClaimState.lost:type_name -> oarlock.v1.ClaimState.Loss
-	35, // 69: oarlock.v1.ObjectResult.Queued.ahead:type_name -> oarlock.v1.ObjectResult.Ahead
-	24, // 70: oarlock.v1.ObjectAnswer.Objects.objects:type_name -> oarlock.v1.ObjectSummary
-	28, // 71: oarlock.v1.ObjectAnswer.Places.places:type_name -> oarlock.v1.NamedPlace
-	44, // 72: oarlock.v1.WaitGraph.Wait.waiter:type_name -> oarlock.v1.Claim
-	44, // 73: oarlock.v1.WaitGraph.Wait.blocker:type_name -> oarlock.v1.Claim
-	27, // 74: oarlock.v1.WaitGraph.Wait.state:type_name -> oarlock.v1.PlaceState
-	4,  // 75: oarlock.v1.Locks.Acquire:input_type -> oarlock.v1.AcquireRequest
-	6,  // 76: oarlock.v1.Locks.Release:input_type -> oarlock.v1.ReleaseRequest
-	7,  // 77: oarlock.v1.Locks.Cancel:input_type -> oarlock.v1.CancelRequest
-	8,  // 78: oarlock.v1.Locks.Downgrade:input_type -> oarlock.v1.DowngradeRequest
-	9,  // 79: oarlock.v1.Locks.Upgrade:input_type -> oarlock.v1.UpgradeRequest
-	10, // 80: oarlock.v1.Locks.RequestRevocation:input_type -> oarlock.v1.RequestRevocationRequest
-	11, // 81: oarlock.v1.Locks.Revoke:input_type -> oarlock.v1.RevokeRequest
-	12, // 82: oarlock.v1.Locks.SetLockDelay:input_type -> oarlock.v1.SetLockDelayRequest
-	13, // 83: oarlock.v1.Locks.Proclaim:input_type -> oarlock.v1.ProclaimRequest
-	14, // 84: oarlock.v1.Locks.Handoff:input_type -> oarlock.v1.HandoffRequest
-	18, // 85: oarlock.v1.Locks.Describe:input_type -> oarlock.v1.DescribeObjectRequest
-	19, // 86: oarlock.v1.Locks.List:input_type -> oarlock.v1.ListObjectsRequest
-	20, // 87: oarlock.v1.Locks.OfSession:input_type -> oarlock.v1.ObjectsOfSessionRequest
-	21, // 88: oarlock.v1.Locks.Why:input_type -> oarlock.v1.WhyRequest
-	30, // 89: oarlock.v1.Locks.FollowSession:input_type -> oarlock.v1.FollowSessionRequest
-	16, // 90: oarlock.v1.Locks.Acquire:output_type -> oarlock.v1.ObjectResponse
-	16, // 91: oarlock.v1.Locks.Release:output_type -> oarlock.v1.ObjectResponse
-	16, // 92: oarlock.v1.Locks.Cancel:output_type -> oarlock.v1.ObjectResponse
-	16, // 93: oarlock.v1.Locks.Downgrade:output_type -> oarlock.v1.ObjectResponse
-	16, // 94: oarlock.v1.Locks.Upgrade:output_type -> oarlock.v1.ObjectResponse
-	16, // 95: oarlock.v1.Locks.RequestRevocation:output_type -> oarlock.v1.ObjectResponse
-	16, // 96: oarlock.v1.Locks.Revoke:output_type -> oarlock.v1.ObjectResponse
-	16, // 97: oarlock.v1.Locks.SetLockDelay:output_type -> oarlock.v1.ObjectResponse
-	16, // 98: oarlock.v1.Locks.Proclaim:output_type -> oarlock.v1.ObjectResponse
-	16, // 99: oarlock.v1.Locks.Handoff:output_type -> oarlock.v1.ObjectResponse
-	23, // 100: oarlock.v1.Locks.Describe:output_type -> oarlock.v1.ObjectAnswer
-	23, // 101: oarlock.v1.Locks.List:output_type -> oarlock.v1.ObjectAnswer
-	23, // 102: oarlock.v1.Locks.OfSession:output_type -> oarlock.v1.ObjectAnswer
-	23, // 103: oarlock.v1.Locks.Why:output_type -> oarlock.v1.ObjectAnswer
-	31, // 104: oarlock.v1.Locks.FollowSession:output_type -> oarlock.v1.ClaimStates
-	90, // [90:105] is the sub-list for method output_type
-	75, // [75:90] is the sub-list for method input_type
-	75, // [75:75] is the sub-list for extension type_name
-	75, // [75:75] is the sub-list for extension extendee
-	0,  // [0:75] is the sub-list for field type_name
+	49, // 69: oarlock.v1.LeaderStates.header:type_name -> oarlock.v1.Header
+	35, // 70: oarlock.v1.LeaderStates.leaders:type_name -> oarlock.v1.LeaderState
+	47, // 71: oarlock.v1.LeaderState.claim:type_name -> oarlock.v1.Claim
+	38, // 72: oarlock.v1.ObjectResult.Queued.ahead:type_name -> oarlock.v1.ObjectResult.Ahead
+	24, // 73: oarlock.v1.ObjectAnswer.Objects.objects:type_name -> oarlock.v1.ObjectSummary
+	28, // 74: oarlock.v1.ObjectAnswer.Places.places:type_name -> oarlock.v1.NamedPlace
+	47, // 75: oarlock.v1.WaitGraph.Wait.waiter:type_name -> oarlock.v1.Claim
+	47, // 76: oarlock.v1.WaitGraph.Wait.blocker:type_name -> oarlock.v1.Claim
+	27, // 77: oarlock.v1.WaitGraph.Wait.state:type_name -> oarlock.v1.PlaceState
+	4,  // 78: oarlock.v1.Locks.Acquire:input_type -> oarlock.v1.AcquireRequest
+	6,  // 79: oarlock.v1.Locks.Release:input_type -> oarlock.v1.ReleaseRequest
+	7,  // 80: oarlock.v1.Locks.Cancel:input_type -> oarlock.v1.CancelRequest
+	8,  // 81: oarlock.v1.Locks.Downgrade:input_type -> oarlock.v1.DowngradeRequest
+	9,  // 82: oarlock.v1.Locks.Upgrade:input_type -> oarlock.v1.UpgradeRequest
+	10, // 83: oarlock.v1.Locks.RequestRevocation:input_type -> oarlock.v1.RequestRevocationRequest
+	11, // 84: oarlock.v1.Locks.Revoke:input_type -> oarlock.v1.RevokeRequest
+	12, // 85: oarlock.v1.Locks.SetLockDelay:input_type -> oarlock.v1.SetLockDelayRequest
+	13, // 86: oarlock.v1.Locks.Proclaim:input_type -> oarlock.v1.ProclaimRequest
+	14, // 87: oarlock.v1.Locks.Handoff:input_type -> oarlock.v1.HandoffRequest
+	18, // 88: oarlock.v1.Locks.Describe:input_type -> oarlock.v1.DescribeObjectRequest
+	19, // 89: oarlock.v1.Locks.List:input_type -> oarlock.v1.ListObjectsRequest
+	20, // 90: oarlock.v1.Locks.OfSession:input_type -> oarlock.v1.ObjectsOfSessionRequest
+	21, // 91: oarlock.v1.Locks.Why:input_type -> oarlock.v1.WhyRequest
+	30, // 92: oarlock.v1.Locks.FollowSession:input_type -> oarlock.v1.FollowSessionRequest
+	33, // 93: oarlock.v1.Locks.FollowLeader:input_type -> oarlock.v1.FollowLeaderRequest
+	16, // 94: oarlock.v1.Locks.Acquire:output_type -> oarlock.v1.ObjectResponse
+	16, // 95: oarlock.v1.Locks.Release:output_type -> oarlock.v1.ObjectResponse
+	16, // 96: oarlock.v1.Locks.Cancel:output_type -> oarlock.v1.ObjectResponse
+	16, // 97: oarlock.v1.Locks.Downgrade:output_type -> oarlock.v1.ObjectResponse
+	16, // 98: oarlock.v1.Locks.Upgrade:output_type -> oarlock.v1.ObjectResponse
+	16, // 99: oarlock.v1.Locks.RequestRevocation:output_type -> oarlock.v1.ObjectResponse
+	16, // 100: oarlock.v1.Locks.Revoke:output_type -> oarlock.v1.ObjectResponse
+	16, // 101: oarlock.v1.Locks.SetLockDelay:output_type -> oarlock.v1.ObjectResponse
+	16, // 102: oarlock.v1.Locks.Proclaim:output_type -> oarlock.v1.ObjectResponse
+	16, // 103: oarlock.v1.Locks.Handoff:output_type -> oarlock.v1.ObjectResponse
+	23, // 104: oarlock.v1.Locks.Describe:output_type -> oarlock.v1.ObjectAnswer
+	23, // 105: oarlock.v1.Locks.List:output_type -> oarlock.v1.ObjectAnswer
+	23, // 106: oarlock.v1.Locks.OfSession:output_type -> oarlock.v1.ObjectAnswer
+	23, // 107: oarlock.v1.Locks.Why:output_type -> oarlock.v1.ObjectAnswer
+	31, // 108: oarlock.v1.Locks.FollowSession:output_type -> oarlock.v1.ClaimStates
+	34, // 109: oarlock.v1.Locks.FollowLeader:output_type -> oarlock.v1.LeaderStates
+	94, // [94:110] is the sub-list for method output_type
+	78, // [78:94] is the sub-list for method input_type
+	78, // [78:78] is the sub-list for extension type_name
+	78, // [78:78] is the sub-list for extension extendee
+	0,  // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_oarlock_v1_lock_proto_init() }
@@ -3490,7 +3679,7 @@ func file_oarlock_v1_lock_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_oarlock_v1_lock_proto_rawDesc), len(file_oarlock_v1_lock_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   41,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

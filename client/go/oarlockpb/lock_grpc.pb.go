@@ -36,6 +36,7 @@ const (
 	Locks_OfSession_FullMethodName         = "/oarlock.v1.Locks/OfSession"
 	Locks_Why_FullMethodName               = "/oarlock.v1.Locks/Why"
 	Locks_FollowSession_FullMethodName     = "/oarlock.v1.Locks/FollowSession"
+	Locks_FollowLeader_FullMethodName      = "/oarlock.v1.Locks/FollowLeader"
 )
 
 // LocksClient is the client API for Locks service.
@@ -81,6 +82,11 @@ type LocksClient interface {
 	// SESSION_NOT_FOUND when the session has ended. After 2 s of silence it sends a message without claims, but only
 	// while the member reaches a majority.
 	FollowSession(ctx context.Context, in *FollowSessionRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ClaimStates], error)
+	// Streams the leader of an election: first the present one, read linearizably, and then every change of the leader
+	// or its value, and every vacancy. An election that does not exist is vacant. After 2 s of silence it sends a
+	// message without leaders, but only while the member reaches a majority. Needs release level 6; see `Queues` for the
+	// errors below it.
+	FollowLeader(ctx context.Context, in *FollowLeaderRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LeaderStates], error)
 }
 
 type locksClient struct {
@@ -250,6 +256,25 @@ func (c *locksClient) FollowSession(ctx context.Context, in *FollowSessionReques
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Locks_FollowSessionClient = grpc.ServerStreamingClient[ClaimStates]
 
+func (c *locksClient) FollowLeader(ctx context.Context, in *FollowLeaderRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LeaderStates], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Locks_ServiceDesc.Streams[1], Locks_FollowLeader_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[FollowLeaderRequest, LeaderStates]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Locks_FollowLeaderClient = grpc.ServerStreamingClient[LeaderStates]
+
 // LocksServer is the server API for Locks service.
 // All implementations must embed UnimplementedLocksServer
 // for forward compatibility.
@@ -293,6 +318,11 @@ type LocksServer interface {
 	// SESSION_NOT_FOUND when the session has ended. After 2 s of silence it sends a message without claims, but only
 	// while the member reaches a majority.
 	FollowSession(*FollowSessionRequest, grpc.ServerStreamingServer[ClaimStates]) error
+	// Streams the leader of an election: first the present one, read linearizably, and then every change of the leader
+	// or its value, and every vacancy. An election that does not exist is vacant. After 2 s of silence it sends a
+	// message without leaders, but only while the member reaches a majority. Needs release level 6; see `Queues` for the
+	// errors below it.
+	FollowLeader(*FollowLeaderRequest, grpc.ServerStreamingServer[LeaderStates]) error
 	mustEmbedUnimplementedLocksServer()
 }
 
@@ -347,6 +377,9 @@ func (UnimplementedLocksServer) Why(context.Context, *WhyRequest) (*ObjectAnswer
 }
 func (UnimplementedLocksServer) FollowSession(*FollowSessionRequest, grpc.ServerStreamingServer[ClaimStates]) error {
 	return status.Error(codes.Unimplemented, "method FollowSession not implemented")
+}
+func (UnimplementedLocksServer) FollowLeader(*FollowLeaderRequest, grpc.ServerStreamingServer[LeaderStates]) error {
+	return status.Error(codes.Unimplemented, "method FollowLeader not implemented")
 }
 func (UnimplementedLocksServer) mustEmbedUnimplementedLocksServer() {}
 func (UnimplementedLocksServer) testEmbeddedByValue()               {}
@@ -632,6 +665,17 @@ func _Locks_FollowSession_Handler(srv interface{}, stream grpc.ServerStream) err
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Locks_FollowSessionServer = grpc.ServerStreamingServer[ClaimStates]
 
+func _Locks_FollowLeader_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(FollowLeaderRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(LocksServer).FollowLeader(m, &grpc.GenericServerStream[FollowLeaderRequest, LeaderStates]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Locks_FollowLeaderServer = grpc.ServerStreamingServer[LeaderStates]
+
 // Locks_ServiceDesc is the grpc.ServiceDesc for Locks service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -700,6 +744,11 @@ var Locks_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "FollowSession",
 			Handler:       _Locks_FollowSession_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "FollowLeader",
+			Handler:       _Locks_FollowLeader_Handler,
 			ServerStreams: true,
 		},
 	},

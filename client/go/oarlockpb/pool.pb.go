@@ -173,7 +173,7 @@ func (x PoolEvent_Loss) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PoolEvent_Loss.Descriptor instead.
 func (PoolEvent_Loss) EnumDescriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35, 0}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{37, 0}
 }
 
 type ExplainShardResponse_Obstacle_Kind int32
@@ -237,7 +237,7 @@ func (x ExplainShardResponse_Obstacle_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ExplainShardResponse_Obstacle_Kind.Descriptor instead.
 func (ExplainShardResponse_Obstacle_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{47, 0, 0}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{49, 0, 0}
 }
 
 type ExplainShardResponse_Candidate_Exclusion int32
@@ -292,7 +292,7 @@ func (x ExplainShardResponse_Candidate_Exclusion) Number() protoreflect.EnumNumb
 
 // Deprecated: Use ExplainShardResponse_Candidate_Exclusion.Descriptor instead.
 func (ExplainShardResponse_Candidate_Exclusion) EnumDescriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{47, 1, 0}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{49, 1, 0}
 }
 
 type PlanStep_Kind int32
@@ -350,7 +350,7 @@ func (x PlanStep_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PlanStep_Kind.Descriptor instead.
 func (PlanStep_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{51, 0}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{53, 0}
 }
 
 // The kind of shards that a pool has.
@@ -1092,6 +1092,136 @@ func (x *LeavePoolRequest) GetOptions() *WriteOptions {
 	return nil
 }
 
+type DepartPoolRequest struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Pool     []byte                 `protobuf:"bytes,1,opt,name=pool,proto3" json:"pool,omitempty"`
+	Instance []byte                 `protobuf:"bytes,2,opt,name=instance,proto3" json:"instance,omitempty"`
+	Session  uint64                 `protobuf:"varint,3,opt,name=session,proto3" json:"session,omitempty"`
+	// Longest wait for `finished`; 0: none. At most 5000. The client's own timeout must be longer.
+	WaitMs        uint32        `protobuf:"varint,4,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
+	Options       *WriteOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DepartPoolRequest) Reset() {
+	*x = DepartPoolRequest{}
+	mi := &file_oarlock_v1_pool_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DepartPoolRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DepartPoolRequest) ProtoMessage() {}
+
+func (x *DepartPoolRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_oarlock_v1_pool_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DepartPoolRequest.ProtoReflect.Descriptor instead.
+func (*DepartPoolRequest) Descriptor() ([]byte, []int) {
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *DepartPoolRequest) GetPool() []byte {
+	if x != nil {
+		return x.Pool
+	}
+	return nil
+}
+
+func (x *DepartPoolRequest) GetInstance() []byte {
+	if x != nil {
+		return x.Instance
+	}
+	return nil
+}
+
+func (x *DepartPoolRequest) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *DepartPoolRequest) GetWaitMs() uint32 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return 0
+}
+
+func (x *DepartPoolRequest) GetOptions() *WriteOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+type DepartPoolResponse struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Header *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Waiting longer is useless: the instance owns no shard, or no other member is present and active.
+	Finished      bool `protobuf:"varint,2,opt,name=finished,proto3" json:"finished,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DepartPoolResponse) Reset() {
+	*x = DepartPoolResponse{}
+	mi := &file_oarlock_v1_pool_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DepartPoolResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DepartPoolResponse) ProtoMessage() {}
+
+func (x *DepartPoolResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_oarlock_v1_pool_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DepartPoolResponse.ProtoReflect.Descriptor instead.
+func (*DepartPoolResponse) Descriptor() ([]byte, []int) {
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *DepartPoolResponse) GetHeader() *Header {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *DepartPoolResponse) GetFinished() bool {
+	if x != nil {
+		return x.Finished
+	}
+	return false
+}
+
 type ShardsReadyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pool          []byte                 `protobuf:"bytes,1,opt,name=pool,proto3" json:"pool,omitempty"`
@@ -1105,7 +1235,7 @@ type ShardsReadyRequest struct {
 
 func (x *ShardsReadyRequest) Reset() {
 	*x = ShardsReadyRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[10]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1117,7 +1247,7 @@ func (x *ShardsReadyRequest) String() string {
 func (*ShardsReadyRequest) ProtoMessage() {}
 
 func (x *ShardsReadyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[10]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1130,7 +1260,7 @@ func (x *ShardsReadyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardsReadyRequest.ProtoReflect.Descriptor instead.
 func (*ShardsReadyRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{10}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ShardsReadyRequest) GetPool() []byte {
@@ -1179,7 +1309,7 @@ type OwnedShard struct {
 
 func (x *OwnedShard) Reset() {
 	*x = OwnedShard{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[11]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1191,7 +1321,7 @@ func (x *OwnedShard) String() string {
 func (*OwnedShard) ProtoMessage() {}
 
 func (x *OwnedShard) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[11]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1204,7 +1334,7 @@ func (x *OwnedShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnedShard.ProtoReflect.Descriptor instead.
 func (*OwnedShard) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{11}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *OwnedShard) GetShard() []byte {
@@ -1234,7 +1364,7 @@ type ReleaseShardsRequest struct {
 
 func (x *ReleaseShardsRequest) Reset() {
 	*x = ReleaseShardsRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[12]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1246,7 +1376,7 @@ func (x *ReleaseShardsRequest) String() string {
 func (*ReleaseShardsRequest) ProtoMessage() {}
 
 func (x *ReleaseShardsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[12]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1259,7 +1389,7 @@ func (x *ReleaseShardsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseShardsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseShardsRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{12}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReleaseShardsRequest) GetPool() []byte {
@@ -1311,7 +1441,7 @@ type ReportLoadRequest struct {
 
 func (x *ReportLoadRequest) Reset() {
 	*x = ReportLoadRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[13]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1453,7 @@ func (x *ReportLoadRequest) String() string {
 func (*ReportLoadRequest) ProtoMessage() {}
 
 func (x *ReportLoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[13]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1466,7 @@ func (x *ReportLoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLoadRequest.ProtoReflect.Descriptor instead.
 func (*ReportLoadRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{13}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReportLoadRequest) GetPool() []byte {
@@ -1386,7 +1516,7 @@ type SetPoolMemberStateRequest struct {
 
 func (x *SetPoolMemberStateRequest) Reset() {
 	*x = SetPoolMemberStateRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[14]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1398,7 +1528,7 @@ func (x *SetPoolMemberStateRequest) String() string {
 func (*SetPoolMemberStateRequest) ProtoMessage() {}
 
 func (x *SetPoolMemberStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[14]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1411,7 +1541,7 @@ func (x *SetPoolMemberStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPoolMemberStateRequest.ProtoReflect.Descriptor instead.
 func (*SetPoolMemberStateRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{14}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SetPoolMemberStateRequest) GetPool() []byte {
@@ -1455,7 +1585,7 @@ type PinShardRequest struct {
 
 func (x *PinShardRequest) Reset() {
 	*x = PinShardRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[15]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1467,7 +1597,7 @@ func (x *PinShardRequest) String() string {
 func (*PinShardRequest) ProtoMessage() {}
 
 func (x *PinShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[15]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1480,7 +1610,7 @@ func (x *PinShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PinShardRequest.ProtoReflect.Descriptor instead.
 func (*PinShardRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{15}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PinShardRequest) GetPool() []byte {
@@ -1523,7 +1653,7 @@ type SetShardWeightsRequest struct {
 
 func (x *SetShardWeightsRequest) Reset() {
 	*x = SetShardWeightsRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[16]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1535,7 +1665,7 @@ func (x *SetShardWeightsRequest) String() string {
 func (*SetShardWeightsRequest) ProtoMessage() {}
 
 func (x *SetShardWeightsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[16]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1548,7 +1678,7 @@ func (x *SetShardWeightsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetShardWeightsRequest.ProtoReflect.Descriptor instead.
 func (*SetShardWeightsRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{16}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SetShardWeightsRequest) GetPool() []byte {
@@ -1586,7 +1716,7 @@ type PausePoolRequest struct {
 
 func (x *PausePoolRequest) Reset() {
 	*x = PausePoolRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[17]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1598,7 +1728,7 @@ func (x *PausePoolRequest) String() string {
 func (*PausePoolRequest) ProtoMessage() {}
 
 func (x *PausePoolRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[17]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1611,7 +1741,7 @@ func (x *PausePoolRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PausePoolRequest.ProtoReflect.Descriptor instead.
 func (*PausePoolRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{17}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PausePoolRequest) GetPool() []byte {
@@ -1654,7 +1784,7 @@ type MoveShardRequest struct {
 
 func (x *MoveShardRequest) Reset() {
 	*x = MoveShardRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[18]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1666,7 +1796,7 @@ func (x *MoveShardRequest) String() string {
 func (*MoveShardRequest) ProtoMessage() {}
 
 func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[18]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1679,7 +1809,7 @@ func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{18}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *MoveShardRequest) GetPool() []byte {
@@ -1721,7 +1851,7 @@ type ForceShardRequest struct {
 
 func (x *ForceShardRequest) Reset() {
 	*x = ForceShardRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[19]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1733,7 +1863,7 @@ func (x *ForceShardRequest) String() string {
 func (*ForceShardRequest) ProtoMessage() {}
 
 func (x *ForceShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[19]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1746,7 +1876,7 @@ func (x *ForceShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceShardRequest.ProtoReflect.Descriptor instead.
 func (*ForceShardRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{19}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ForceShardRequest) GetPool() []byte {
@@ -1798,7 +1928,7 @@ type PoolOp struct {
 
 func (x *PoolOp) Reset() {
 	*x = PoolOp{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[20]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1810,7 +1940,7 @@ func (x *PoolOp) String() string {
 func (*PoolOp) ProtoMessage() {}
 
 func (x *PoolOp) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[20]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1823,7 +1953,7 @@ func (x *PoolOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolOp.ProtoReflect.Descriptor instead.
 func (*PoolOp) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{20}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PoolOp) GetOp() isPoolOp_Op {
@@ -2088,7 +2218,7 @@ type PoolResponse struct {
 
 func (x *PoolResponse) Reset() {
 	*x = PoolResponse{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[21]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2100,7 +2230,7 @@ func (x *PoolResponse) String() string {
 func (*PoolResponse) ProtoMessage() {}
 
 func (x *PoolResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[21]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2113,7 +2243,7 @@ func (x *PoolResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolResponse.ProtoReflect.Descriptor instead.
 func (*PoolResponse) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{21}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PoolResponse) GetHeader() *Header {
@@ -2140,7 +2270,7 @@ type PoolResult struct {
 
 func (x *PoolResult) Reset() {
 	*x = PoolResult{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[22]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2152,7 +2282,7 @@ func (x *PoolResult) String() string {
 func (*PoolResult) ProtoMessage() {}
 
 func (x *PoolResult) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[22]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2165,7 +2295,7 @@ func (x *PoolResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolResult.ProtoReflect.Descriptor instead.
 func (*PoolResult) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{22}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PoolResult) GetOwned() []*OwnedShard {
@@ -2189,7 +2319,7 @@ type ListPoolsRequest struct {
 
 func (x *ListPoolsRequest) Reset() {
 	*x = ListPoolsRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[23]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2201,7 +2331,7 @@ func (x *ListPoolsRequest) String() string {
 func (*ListPoolsRequest) ProtoMessage() {}
 
 func (x *ListPoolsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[23]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2214,7 +2344,7 @@ func (x *ListPoolsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoolsRequest.ProtoReflect.Descriptor instead.
 func (*ListPoolsRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{23}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListPoolsRequest) GetPrefix() []byte {
@@ -2255,7 +2385,7 @@ type DescribePoolRequest struct {
 
 func (x *DescribePoolRequest) Reset() {
 	*x = DescribePoolRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[24]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2267,7 +2397,7 @@ func (x *DescribePoolRequest) String() string {
 func (*DescribePoolRequest) ProtoMessage() {}
 
 func (x *DescribePoolRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[24]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2280,7 +2410,7 @@ func (x *DescribePoolRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePoolRequest.ProtoReflect.Descriptor instead.
 func (*DescribePoolRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{24}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DescribePoolRequest) GetPool() []byte {
@@ -2308,7 +2438,7 @@ type DescribeShardRequest struct {
 
 func (x *DescribeShardRequest) Reset() {
 	*x = DescribeShardRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[25]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2320,7 +2450,7 @@ func (x *DescribeShardRequest) String() string {
 func (*DescribeShardRequest) ProtoMessage() {}
 
 func (x *DescribeShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[25]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2333,7 +2463,7 @@ func (x *DescribeShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeShardRequest.ProtoReflect.Descriptor instead.
 func (*DescribeShardRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{25}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DescribeShardRequest) GetPool() []byte {
@@ -2372,7 +2502,7 @@ type PoolQuery struct {
 
 func (x *PoolQuery) Reset() {
 	*x = PoolQuery{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[26]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2384,7 +2514,7 @@ func (x *PoolQuery) String() string {
 func (*PoolQuery) ProtoMessage() {}
 
 func (x *PoolQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[26]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2397,7 +2527,7 @@ func (x *PoolQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolQuery.ProtoReflect.Descriptor instead.
 func (*PoolQuery) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{26}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PoolQuery) GetQuery() isPoolQuery_Query {
@@ -2473,7 +2603,7 @@ type PoolAnswer struct {
 
 func (x *PoolAnswer) Reset() {
 	*x = PoolAnswer{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[27]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2485,7 +2615,7 @@ func (x *PoolAnswer) String() string {
 func (*PoolAnswer) ProtoMessage() {}
 
 func (x *PoolAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[27]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2498,7 +2628,7 @@ func (x *PoolAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolAnswer.ProtoReflect.Descriptor instead.
 func (*PoolAnswer) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{27}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PoolAnswer) GetHeader() *Header {
@@ -2584,7 +2714,7 @@ type PoolSummary struct {
 
 func (x *PoolSummary) Reset() {
 	*x = PoolSummary{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[28]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2596,7 +2726,7 @@ func (x *PoolSummary) String() string {
 func (*PoolSummary) ProtoMessage() {}
 
 func (x *PoolSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[28]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2609,7 +2739,7 @@ func (x *PoolSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolSummary.ProtoReflect.Descriptor instead.
 func (*PoolSummary) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{28}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PoolSummary) GetPool() []byte {
@@ -2688,7 +2818,7 @@ type PoolInfo struct {
 
 func (x *PoolInfo) Reset() {
 	*x = PoolInfo{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[29]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2700,7 +2830,7 @@ func (x *PoolInfo) String() string {
 func (*PoolInfo) ProtoMessage() {}
 
 func (x *PoolInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[29]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2713,7 +2843,7 @@ func (x *PoolInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolInfo.ProtoReflect.Descriptor instead.
 func (*PoolInfo) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{29}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PoolInfo) GetPool() []byte {
@@ -2813,7 +2943,7 @@ type PoolMember struct {
 
 func (x *PoolMember) Reset() {
 	*x = PoolMember{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[30]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2825,7 +2955,7 @@ func (x *PoolMember) String() string {
 func (*PoolMember) ProtoMessage() {}
 
 func (x *PoolMember) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[30]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2838,7 +2968,7 @@ func (x *PoolMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolMember.ProtoReflect.Descriptor instead.
 func (*PoolMember) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{30}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PoolMember) GetInstance() []byte {
@@ -2923,7 +3053,7 @@ type PoolShard struct {
 
 func (x *PoolShard) Reset() {
 	*x = PoolShard{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[31]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2935,7 +3065,7 @@ func (x *PoolShard) String() string {
 func (*PoolShard) ProtoMessage() {}
 
 func (x *PoolShard) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[31]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2948,7 +3078,7 @@ func (x *PoolShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolShard.ProtoReflect.Descriptor instead.
 func (*PoolShard) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{31}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PoolShard) GetShard() []byte {
@@ -3013,7 +3143,7 @@ type ShardOwner struct {
 
 func (x *ShardOwner) Reset() {
 	*x = ShardOwner{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[32]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3025,7 +3155,7 @@ func (x *ShardOwner) String() string {
 func (*ShardOwner) ProtoMessage() {}
 
 func (x *ShardOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[32]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3038,7 +3168,7 @@ func (x *ShardOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardOwner.ProtoReflect.Descriptor instead.
 func (*ShardOwner) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{32}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ShardOwner) GetInstance() []byte {
@@ -3085,7 +3215,7 @@ type ShardPrimary struct {
 
 func (x *ShardPrimary) Reset() {
 	*x = ShardPrimary{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[33]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3097,7 +3227,7 @@ func (x *ShardPrimary) String() string {
 func (*ShardPrimary) ProtoMessage() {}
 
 func (x *ShardPrimary) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[33]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3110,7 +3240,7 @@ func (x *ShardPrimary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPrimary.ProtoReflect.Descriptor instead.
 func (*ShardPrimary) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{33}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ShardPrimary) GetState() isShardPrimary_State {
@@ -3197,7 +3327,7 @@ type ShardSecondary struct {
 
 func (x *ShardSecondary) Reset() {
 	*x = ShardSecondary{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[34]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3209,7 +3339,7 @@ func (x *ShardSecondary) String() string {
 func (*ShardSecondary) ProtoMessage() {}
 
 func (x *ShardSecondary) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[34]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3222,7 +3352,7 @@ func (x *ShardSecondary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardSecondary.ProtoReflect.Descriptor instead.
 func (*ShardSecondary) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{34}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ShardSecondary) GetInstance() []byte {
@@ -3290,7 +3420,7 @@ type PoolEvent struct {
 
 func (x *PoolEvent) Reset() {
 	*x = PoolEvent{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[35]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3302,7 +3432,7 @@ func (x *PoolEvent) String() string {
 func (*PoolEvent) ProtoMessage() {}
 
 func (x *PoolEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[35]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3315,7 +3445,7 @@ func (x *PoolEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolEvent.ProtoReflect.Descriptor instead.
 func (*PoolEvent) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PoolEvent) GetPool() []byte {
@@ -3677,7 +3807,7 @@ type RouteRequest struct {
 
 func (x *RouteRequest) Reset() {
 	*x = RouteRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[36]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3689,7 +3819,7 @@ func (x *RouteRequest) String() string {
 func (*RouteRequest) ProtoMessage() {}
 
 func (x *RouteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[36]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3702,7 +3832,7 @@ func (x *RouteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteRequest.ProtoReflect.Descriptor instead.
 func (*RouteRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{36}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RouteRequest) GetPool() []byte {
@@ -3742,7 +3872,7 @@ type RouteResponse struct {
 
 func (x *RouteResponse) Reset() {
 	*x = RouteResponse{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[37]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3754,7 +3884,7 @@ func (x *RouteResponse) String() string {
 func (*RouteResponse) ProtoMessage() {}
 
 func (x *RouteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[37]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3767,7 +3897,7 @@ func (x *RouteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteResponse.ProtoReflect.Descriptor instead.
 func (*RouteResponse) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{37}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RouteResponse) GetVersion() uint64 {
@@ -3848,7 +3978,7 @@ type RouteTable struct {
 
 func (x *RouteTable) Reset() {
 	*x = RouteTable{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[38]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3860,7 +3990,7 @@ func (x *RouteTable) String() string {
 func (*RouteTable) ProtoMessage() {}
 
 func (x *RouteTable) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[38]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3873,7 +4003,7 @@ func (x *RouteTable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteTable.ProtoReflect.Descriptor instead.
 func (*RouteTable) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{38}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RouteTable) GetSlots() uint32 {
@@ -3909,7 +4039,7 @@ type RouteMember struct {
 
 func (x *RouteMember) Reset() {
 	*x = RouteMember{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[39]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3921,7 +4051,7 @@ func (x *RouteMember) String() string {
 func (*RouteMember) ProtoMessage() {}
 
 func (x *RouteMember) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[39]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3934,7 +4064,7 @@ func (x *RouteMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteMember.ProtoReflect.Descriptor instead.
 func (*RouteMember) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{39}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RouteMember) GetInstance() []byte {
@@ -3978,7 +4108,7 @@ type ShardRoute struct {
 
 func (x *ShardRoute) Reset() {
 	*x = ShardRoute{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[40]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3990,7 +4120,7 @@ func (x *ShardRoute) String() string {
 func (*ShardRoute) ProtoMessage() {}
 
 func (x *ShardRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[40]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4003,7 +4133,7 @@ func (x *ShardRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRoute.ProtoReflect.Descriptor instead.
 func (*ShardRoute) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{40}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ShardRoute) GetShard() []byte {
@@ -4045,7 +4175,7 @@ type RouteChanges struct {
 
 func (x *RouteChanges) Reset() {
 	*x = RouteChanges{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[41]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4057,7 +4187,7 @@ func (x *RouteChanges) String() string {
 func (*RouteChanges) ProtoMessage() {}
 
 func (x *RouteChanges) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[41]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4070,7 +4200,7 @@ func (x *RouteChanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteChanges.ProtoReflect.Descriptor instead.
 func (*RouteChanges) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{41}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RouteChanges) GetChanges() []*RouteChange {
@@ -4106,7 +4236,7 @@ type RouteChange struct {
 
 func (x *RouteChange) Reset() {
 	*x = RouteChange{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[42]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4118,7 +4248,7 @@ func (x *RouteChange) String() string {
 func (*RouteChange) ProtoMessage() {}
 
 func (x *RouteChange) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[42]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4131,7 +4261,7 @@ func (x *RouteChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteChange.ProtoReflect.Descriptor instead.
 func (*RouteChange) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{42}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RouteChange) GetChange() isRouteChange_Change {
@@ -4277,7 +4407,7 @@ type FollowMemberRequest struct {
 
 func (x *FollowMemberRequest) Reset() {
 	*x = FollowMemberRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[43]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4289,7 +4419,7 @@ func (x *FollowMemberRequest) String() string {
 func (*FollowMemberRequest) ProtoMessage() {}
 
 func (x *FollowMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[43]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4302,7 +4432,7 @@ func (x *FollowMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowMemberRequest.ProtoReflect.Descriptor instead.
 func (*FollowMemberRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{43}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *FollowMemberRequest) GetPool() []byte {
@@ -4343,7 +4473,7 @@ type ShardStates struct {
 
 func (x *ShardStates) Reset() {
 	*x = ShardStates{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[44]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4355,7 +4485,7 @@ func (x *ShardStates) String() string {
 func (*ShardStates) ProtoMessage() {}
 
 func (x *ShardStates) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[44]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4368,7 +4498,7 @@ func (x *ShardStates) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStates.ProtoReflect.Descriptor instead.
 func (*ShardStates) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{44}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ShardStates) GetHeader() *Header {
@@ -4416,7 +4546,7 @@ type ShardState struct {
 
 func (x *ShardState) Reset() {
 	*x = ShardState{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[45]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4428,7 +4558,7 @@ func (x *ShardState) String() string {
 func (*ShardState) ProtoMessage() {}
 
 func (x *ShardState) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[45]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4441,7 +4571,7 @@ func (x *ShardState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardState.ProtoReflect.Descriptor instead.
 func (*ShardState) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{45}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ShardState) GetShard() []byte {
@@ -4538,7 +4668,7 @@ type ExplainShardRequest struct {
 
 func (x *ExplainShardRequest) Reset() {
 	*x = ExplainShardRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[46]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4550,7 +4680,7 @@ func (x *ExplainShardRequest) String() string {
 func (*ExplainShardRequest) ProtoMessage() {}
 
 func (x *ExplainShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[46]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4563,7 +4693,7 @@ func (x *ExplainShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainShardRequest.ProtoReflect.Descriptor instead.
 func (*ExplainShardRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{46}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ExplainShardRequest) GetPool() []byte {
@@ -4608,7 +4738,7 @@ type ExplainShardResponse struct {
 
 func (x *ExplainShardResponse) Reset() {
 	*x = ExplainShardResponse{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[47]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4620,7 +4750,7 @@ func (x *ExplainShardResponse) String() string {
 func (*ExplainShardResponse) ProtoMessage() {}
 
 func (x *ExplainShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[47]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4633,7 +4763,7 @@ func (x *ExplainShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainShardResponse.ProtoReflect.Descriptor instead.
 func (*ExplainShardResponse) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{47}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ExplainShardResponse) GetHeader() *Header {
@@ -4698,7 +4828,7 @@ type PlanPoolRequest struct {
 
 func (x *PlanPoolRequest) Reset() {
 	*x = PlanPoolRequest{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[48]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4710,7 +4840,7 @@ func (x *PlanPoolRequest) String() string {
 func (*PlanPoolRequest) ProtoMessage() {}
 
 func (x *PlanPoolRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[48]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4723,7 +4853,7 @@ func (x *PlanPoolRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanPoolRequest.ProtoReflect.Descriptor instead.
 func (*PlanPoolRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{48}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PlanPoolRequest) GetPool() []byte {
@@ -4764,7 +4894,7 @@ type WhatIf struct {
 
 func (x *WhatIf) Reset() {
 	*x = WhatIf{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[49]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4776,7 +4906,7 @@ func (x *WhatIf) String() string {
 func (*WhatIf) ProtoMessage() {}
 
 func (x *WhatIf) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[49]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4789,7 +4919,7 @@ func (x *WhatIf) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhatIf.ProtoReflect.Descriptor instead.
 func (*WhatIf) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{49}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *WhatIf) GetChange() isWhatIf_Change {
@@ -4899,7 +5029,7 @@ type PlanPoolResponse struct {
 
 func (x *PlanPoolResponse) Reset() {
 	*x = PlanPoolResponse{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[50]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4911,7 +5041,7 @@ func (x *PlanPoolResponse) String() string {
 func (*PlanPoolResponse) ProtoMessage() {}
 
 func (x *PlanPoolResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[50]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4924,7 +5054,7 @@ func (x *PlanPoolResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanPoolResponse.ProtoReflect.Descriptor instead.
 func (*PlanPoolResponse) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{50}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PlanPoolResponse) GetHeader() *Header {
@@ -4988,7 +5118,7 @@ type PlanStep struct {
 
 func (x *PlanStep) Reset() {
 	*x = PlanStep{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[51]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5000,7 +5130,7 @@ func (x *PlanStep) String() string {
 func (*PlanStep) ProtoMessage() {}
 
 func (x *PlanStep) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[51]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5013,7 +5143,7 @@ func (x *PlanStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanStep.ProtoReflect.Descriptor instead.
 func (*PlanStep) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{51}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PlanStep) GetKind() PlanStep_Kind {
@@ -5048,7 +5178,7 @@ type PoolAnswer_Pools struct {
 
 func (x *PoolAnswer_Pools) Reset() {
 	*x = PoolAnswer_Pools{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[52]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5060,7 +5190,7 @@ func (x *PoolAnswer_Pools) String() string {
 func (*PoolAnswer_Pools) ProtoMessage() {}
 
 func (x *PoolAnswer_Pools) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[52]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5073,7 +5203,7 @@ func (x *PoolAnswer_Pools) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolAnswer_Pools.ProtoReflect.Descriptor instead.
 func (*PoolAnswer_Pools) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{27, 0}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{29, 0}
 }
 
 func (x *PoolAnswer_Pools) GetPools() []*PoolSummary {
@@ -5099,7 +5229,7 @@ type ShardPrimary_Unassigned struct {
 
 func (x *ShardPrimary_Unassigned) Reset() {
 	*x = ShardPrimary_Unassigned{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[53]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5111,7 +5241,7 @@ func (x *ShardPrimary_Unassigned) String() string {
 func (*ShardPrimary_Unassigned) ProtoMessage() {}
 
 func (x *ShardPrimary_Unassigned) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[53]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5124,7 +5254,7 @@ func (x *ShardPrimary_Unassigned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPrimary_Unassigned.ProtoReflect.Descriptor instead.
 func (*ShardPrimary_Unassigned) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{33, 0}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35, 0}
 }
 
 func (x *ShardPrimary_Unassigned) GetSinceUnixMs() uint64 {
@@ -5151,7 +5281,7 @@ type ShardPrimary_Moving struct {
 
 func (x *ShardPrimary_Moving) Reset() {
 	*x = ShardPrimary_Moving{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[54]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5163,7 +5293,7 @@ func (x *ShardPrimary_Moving) String() string {
 func (*ShardPrimary_Moving) ProtoMessage() {}
 
 func (x *ShardPrimary_Moving) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[54]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5176,7 +5306,7 @@ func (x *ShardPrimary_Moving) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPrimary_Moving.ProtoReflect.Descriptor instead.
 func (*ShardPrimary_Moving) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{33, 1}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35, 1}
 }
 
 func (x *ShardPrimary_Moving) GetFrom() *ShardOwner {
@@ -5228,7 +5358,7 @@ type ShardPrimary_Withheld struct {
 
 func (x *ShardPrimary_Withheld) Reset() {
 	*x = ShardPrimary_Withheld{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[55]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5240,7 +5370,7 @@ func (x *ShardPrimary_Withheld) String() string {
 func (*ShardPrimary_Withheld) ProtoMessage() {}
 
 func (x *ShardPrimary_Withheld) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[55]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5253,7 +5383,7 @@ func (x *ShardPrimary_Withheld) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPrimary_Withheld.ProtoReflect.Descriptor instead.
 func (*ShardPrimary_Withheld) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{33, 2}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35, 2}
 }
 
 func (x *ShardPrimary_Withheld) GetInstance() []byte {
@@ -5287,7 +5417,7 @@ type PoolEvent_Created struct {
 
 func (x *PoolEvent_Created) Reset() {
 	*x = PoolEvent_Created{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[56]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5299,7 +5429,7 @@ func (x *PoolEvent_Created) String() string {
 func (*PoolEvent_Created) ProtoMessage() {}
 
 func (x *PoolEvent_Created) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[56]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5312,7 +5442,7 @@ func (x *PoolEvent_Created) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolEvent_Created.ProtoReflect.Descriptor instead.
 func (*PoolEvent_Created) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35, 0}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{37, 0}
 }
 
 func (x *PoolEvent_Created) GetShards() *ShardSet {
@@ -5340,7 +5470,7 @@ type PoolEvent_Paused struct {
 
 func (x *PoolEvent_Paused) Reset() {
 	*x = PoolEvent_Paused{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[57]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5352,7 +5482,7 @@ func (x *PoolEvent_Paused) String() string {
 func (*PoolEvent_Paused) ProtoMessage() {}
 
 func (x *PoolEvent_Paused) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[57]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5365,7 +5495,7 @@ func (x *PoolEvent_Paused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolEvent_Paused.ProtoReflect.Descriptor instead.
 func (*PoolEvent_Paused) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35, 1}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{37, 1}
 }
 
 func (x *PoolEvent_Paused) GetUntilUnixMs() uint64 {
@@ -5393,7 +5523,7 @@ type PoolEvent_Away struct {
 
 func (x *PoolEvent_Away) Reset() {
 	*x = PoolEvent_Away{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[58]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5405,7 +5535,7 @@ func (x *PoolEvent_Away) String() string {
 func (*PoolEvent_Away) ProtoMessage() {}
 
 func (x *PoolEvent_Away) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[58]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5418,7 +5548,7 @@ func (x *PoolEvent_Away) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolEvent_Away.ProtoReflect.Descriptor instead.
 func (*PoolEvent_Away) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35, 2}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{37, 2}
 }
 
 func (x *PoolEvent_Away) GetInstance() []byte {
@@ -5445,7 +5575,7 @@ type PoolEvent_MemberStateSet struct {
 
 func (x *PoolEvent_MemberStateSet) Reset() {
 	*x = PoolEvent_MemberStateSet{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[59]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5457,7 +5587,7 @@ func (x *PoolEvent_MemberStateSet) String() string {
 func (*PoolEvent_MemberStateSet) ProtoMessage() {}
 
 func (x *PoolEvent_MemberStateSet) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[59]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5470,7 +5600,7 @@ func (x *PoolEvent_MemberStateSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolEvent_MemberStateSet.ProtoReflect.Descriptor instead.
 func (*PoolEvent_MemberStateSet) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35, 3}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{37, 3}
 }
 
 func (x *PoolEvent_MemberStateSet) GetInstance() []byte {
@@ -5500,7 +5630,7 @@ type PoolEvent_ShardTuned struct {
 
 func (x *PoolEvent_ShardTuned) Reset() {
 	*x = PoolEvent_ShardTuned{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[60]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5512,7 +5642,7 @@ func (x *PoolEvent_ShardTuned) String() string {
 func (*PoolEvent_ShardTuned) ProtoMessage() {}
 
 func (x *PoolEvent_ShardTuned) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[60]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5525,7 +5655,7 @@ func (x *PoolEvent_ShardTuned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolEvent_ShardTuned.ProtoReflect.Descriptor instead.
 func (*PoolEvent_ShardTuned) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35, 4}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{37, 4}
 }
 
 func (x *PoolEvent_ShardTuned) GetShard() []byte {
@@ -5568,7 +5698,7 @@ type PoolEvent_Granted struct {
 
 func (x *PoolEvent_Granted) Reset() {
 	*x = PoolEvent_Granted{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[61]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5580,7 +5710,7 @@ func (x *PoolEvent_Granted) String() string {
 func (*PoolEvent_Granted) ProtoMessage() {}
 
 func (x *PoolEvent_Granted) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[61]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5593,7 +5723,7 @@ func (x *PoolEvent_Granted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolEvent_Granted.ProtoReflect.Descriptor instead.
 func (*PoolEvent_Granted) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35, 5}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{37, 5}
 }
 
 func (x *PoolEvent_Granted) GetShard() []byte {
@@ -5637,7 +5767,7 @@ type PoolEvent_Moving struct {
 
 func (x *PoolEvent_Moving) Reset() {
 	*x = PoolEvent_Moving{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[62]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5649,7 +5779,7 @@ func (x *PoolEvent_Moving) String() string {
 func (*PoolEvent_Moving) ProtoMessage() {}
 
 func (x *PoolEvent_Moving) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[62]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5662,7 +5792,7 @@ func (x *PoolEvent_Moving) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolEvent_Moving.ProtoReflect.Descriptor instead.
 func (*PoolEvent_Moving) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35, 6}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{37, 6}
 }
 
 func (x *PoolEvent_Moving) GetShard() []byte {
@@ -5703,7 +5833,7 @@ type PoolEvent_MoveCancelled struct {
 
 func (x *PoolEvent_MoveCancelled) Reset() {
 	*x = PoolEvent_MoveCancelled{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[63]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5715,7 +5845,7 @@ func (x *PoolEvent_MoveCancelled) String() string {
 func (*PoolEvent_MoveCancelled) ProtoMessage() {}
 
 func (x *PoolEvent_MoveCancelled) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[63]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5728,7 +5858,7 @@ func (x *PoolEvent_MoveCancelled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolEvent_MoveCancelled.ProtoReflect.Descriptor instead.
 func (*PoolEvent_MoveCancelled) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35, 7}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{37, 7}
 }
 
 func (x *PoolEvent_MoveCancelled) GetShard() []byte {
@@ -5760,7 +5890,7 @@ type PoolEvent_Lost struct {
 
 func (x *PoolEvent_Lost) Reset() {
 	*x = PoolEvent_Lost{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[64]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5772,7 +5902,7 @@ func (x *PoolEvent_Lost) String() string {
 func (*PoolEvent_Lost) ProtoMessage() {}
 
 func (x *PoolEvent_Lost) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[64]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5785,7 +5915,7 @@ func (x *PoolEvent_Lost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolEvent_Lost.ProtoReflect.Descriptor instead.
 func (*PoolEvent_Lost) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35, 8}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{37, 8}
 }
 
 func (x *PoolEvent_Lost) GetShard() []byte {
@@ -5837,7 +5967,7 @@ type PoolEvent_Copy struct {
 
 func (x *PoolEvent_Copy) Reset() {
 	*x = PoolEvent_Copy{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[65]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5849,7 +5979,7 @@ func (x *PoolEvent_Copy) String() string {
 func (*PoolEvent_Copy) ProtoMessage() {}
 
 func (x *PoolEvent_Copy) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[65]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5862,7 +5992,7 @@ func (x *PoolEvent_Copy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolEvent_Copy.ProtoReflect.Descriptor instead.
 func (*PoolEvent_Copy) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{35, 9}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{37, 9}
 }
 
 func (x *PoolEvent_Copy) GetShard() []byte {
@@ -5903,7 +6033,7 @@ type ShardRoute_Copy struct {
 
 func (x *ShardRoute_Copy) Reset() {
 	*x = ShardRoute_Copy{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[66]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5915,7 +6045,7 @@ func (x *ShardRoute_Copy) String() string {
 func (*ShardRoute_Copy) ProtoMessage() {}
 
 func (x *ShardRoute_Copy) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[66]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5928,7 +6058,7 @@ func (x *ShardRoute_Copy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRoute_Copy.ProtoReflect.Descriptor instead.
 func (*ShardRoute_Copy) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{40, 0}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{42, 0}
 }
 
 func (x *ShardRoute_Copy) GetInstance() []byte {
@@ -5956,7 +6086,7 @@ type RouteChange_OwnerChange struct {
 
 func (x *RouteChange_OwnerChange) Reset() {
 	*x = RouteChange_OwnerChange{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[67]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5968,7 +6098,7 @@ func (x *RouteChange_OwnerChange) String() string {
 func (*RouteChange_OwnerChange) ProtoMessage() {}
 
 func (x *RouteChange_OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[67]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5981,7 +6111,7 @@ func (x *RouteChange_OwnerChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteChange_OwnerChange.ProtoReflect.Descriptor instead.
 func (*RouteChange_OwnerChange) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{42, 0}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{44, 0}
 }
 
 func (x *RouteChange_OwnerChange) GetShard() []byte {
@@ -6016,7 +6146,7 @@ type RouteChange_CopyChange struct {
 
 func (x *RouteChange_CopyChange) Reset() {
 	*x = RouteChange_CopyChange{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[68]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6028,7 +6158,7 @@ func (x *RouteChange_CopyChange) String() string {
 func (*RouteChange_CopyChange) ProtoMessage() {}
 
 func (x *RouteChange_CopyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[68]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6041,7 +6171,7 @@ func (x *RouteChange_CopyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteChange_CopyChange.ProtoReflect.Descriptor instead.
 func (*RouteChange_CopyChange) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{42, 1}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{44, 1}
 }
 
 func (x *RouteChange_CopyChange) GetShard() []byte {
@@ -6076,7 +6206,7 @@ type ExplainShardResponse_Obstacle struct {
 
 func (x *ExplainShardResponse_Obstacle) Reset() {
 	*x = ExplainShardResponse_Obstacle{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[69]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6088,7 +6218,7 @@ func (x *ExplainShardResponse_Obstacle) String() string {
 func (*ExplainShardResponse_Obstacle) ProtoMessage() {}
 
 func (x *ExplainShardResponse_Obstacle) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[69]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6101,7 +6231,7 @@ func (x *ExplainShardResponse_Obstacle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainShardResponse_Obstacle.ProtoReflect.Descriptor instead.
 func (*ExplainShardResponse_Obstacle) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{47, 0}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{49, 0}
 }
 
 func (x *ExplainShardResponse_Obstacle) GetKind() ExplainShardResponse_Obstacle_Kind {
@@ -6143,7 +6273,7 @@ type ExplainShardResponse_Candidate struct {
 
 func (x *ExplainShardResponse_Candidate) Reset() {
 	*x = ExplainShardResponse_Candidate{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[70]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6155,7 +6285,7 @@ func (x *ExplainShardResponse_Candidate) String() string {
 func (*ExplainShardResponse_Candidate) ProtoMessage() {}
 
 func (x *ExplainShardResponse_Candidate) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[70]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6168,7 +6298,7 @@ func (x *ExplainShardResponse_Candidate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainShardResponse_Candidate.ProtoReflect.Descriptor instead.
 func (*ExplainShardResponse_Candidate) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{47, 1}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{49, 1}
 }
 
 func (x *ExplainShardResponse_Candidate) GetInstance() []byte {
@@ -6260,7 +6390,7 @@ type WhatIf_Add struct {
 
 func (x *WhatIf_Add) Reset() {
 	*x = WhatIf_Add{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[71]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6272,7 +6402,7 @@ func (x *WhatIf_Add) String() string {
 func (*WhatIf_Add) ProtoMessage() {}
 
 func (x *WhatIf_Add) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[71]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6285,7 +6415,7 @@ func (x *WhatIf_Add) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhatIf_Add.ProtoReflect.Descriptor instead.
 func (*WhatIf_Add) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{49, 0}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{51, 0}
 }
 
 func (x *WhatIf_Add) GetInstance() []byte {
@@ -6319,7 +6449,7 @@ type WhatIf_SetState struct {
 
 func (x *WhatIf_SetState) Reset() {
 	*x = WhatIf_SetState{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[72]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6331,7 +6461,7 @@ func (x *WhatIf_SetState) String() string {
 func (*WhatIf_SetState) ProtoMessage() {}
 
 func (x *WhatIf_SetState) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[72]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6344,7 +6474,7 @@ func (x *WhatIf_SetState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhatIf_SetState.ProtoReflect.Descriptor instead.
 func (*WhatIf_SetState) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{49, 1}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{51, 1}
 }
 
 func (x *WhatIf_SetState) GetInstance() []byte {
@@ -6372,7 +6502,7 @@ type WhatIf_Pin struct {
 
 func (x *WhatIf_Pin) Reset() {
 	*x = WhatIf_Pin{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[73]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6384,7 +6514,7 @@ func (x *WhatIf_Pin) String() string {
 func (*WhatIf_Pin) ProtoMessage() {}
 
 func (x *WhatIf_Pin) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[73]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6397,7 +6527,7 @@ func (x *WhatIf_Pin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhatIf_Pin.ProtoReflect.Descriptor instead.
 func (*WhatIf_Pin) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{49, 2}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{51, 2}
 }
 
 func (x *WhatIf_Pin) GetShard() []byte {
@@ -6426,7 +6556,7 @@ type PlanPoolResponse_Transfer struct {
 
 func (x *PlanPoolResponse_Transfer) Reset() {
 	*x = PlanPoolResponse_Transfer{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[74]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6438,7 +6568,7 @@ func (x *PlanPoolResponse_Transfer) String() string {
 func (*PlanPoolResponse_Transfer) ProtoMessage() {}
 
 func (x *PlanPoolResponse_Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[74]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6451,7 +6581,7 @@ func (x *PlanPoolResponse_Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanPoolResponse_Transfer.ProtoReflect.Descriptor instead.
 func (*PlanPoolResponse_Transfer) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{50, 0}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{52, 0}
 }
 
 func (x *PlanPoolResponse_Transfer) GetShard() []byte {
@@ -6490,7 +6620,7 @@ type PlanPoolResponse_Load struct {
 
 func (x *PlanPoolResponse_Load) Reset() {
 	*x = PlanPoolResponse_Load{}
-	mi := &file_oarlock_v1_pool_proto_msgTypes[75]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6502,7 +6632,7 @@ func (x *PlanPoolResponse_Load) String() string {
 func (*PlanPoolResponse_Load) ProtoMessage() {}
 
 func (x *PlanPoolResponse_Load) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_pool_proto_msgTypes[75]
+	mi := &file_oarlock_v1_pool_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6515,7 +6645,7 @@ func (x *PlanPoolResponse_Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanPoolResponse_Load.ProtoReflect.Descriptor instead.
 func (*PlanPoolResponse_Load) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{50, 1}
+	return file_oarlock_v1_pool_proto_rawDescGZIP(), []int{52, 1}
 }
 
 func (x *PlanPoolResponse_Load) GetInstance() []byte {
@@ -6626,6 +6756,15 @@ const file_oarlock_v1_pool_proto_rawDesc = "" +
 	"\binstance\x18\x02 \x01(\fR\binstance\x12\x18\n" +
 	"\asession\x18\x03 \x01(\x04R\asession\x122\n" +
 	"\aoptions\x18\x04 \x01(\v2\x18.oarlock.v1.WriteOptionsR\aoptions\"\xaa\x01\n" +
+	"\x11DepartPoolRequest\x12\x12\n" +
+	"\x04pool\x18\x01 \x01(\fR\x04pool\x12\x1a\n" +
+	"\binstance\x18\x02 \x01(\fR\binstance\x12\x18\n" +
+	"\asession\x18\x03 \x01(\x04R\asession\x12\x17\n" +
+	"\await_ms\x18\x04 \x01(\rR\x06waitMs\x122\n" +
+	"\aoptions\x18\x05 \x01(\v2\x18.oarlock.v1.WriteOptionsR\aoptions\"\\\n" +
+	"\x12DepartPoolResponse\x12*\n" +
+	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header\x12\x1a\n" +
+	"\bfinished\x18\x02 \x01(\bR\bfinished\"\xaa\x01\n" +
 	"\x12ShardsReadyRequest\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\fR\x04pool\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\fR\binstance\x12\x18\n" +
@@ -7062,7 +7201,7 @@ const file_oarlock_v1_pool_proto_rawDesc = "" +
 	"\n" +
 	"\x06ACTIVE\x10\x00\x12\f\n" +
 	"\bCORDONED\x10\x01\x12\f\n" +
-	"\bDRAINING\x10\x022\xbe\f\n" +
+	"\bDRAINING\x10\x022\x87\r\n" +
 	"\x05Pools\x12A\n" +
 	"\x06Create\x12\x1d.oarlock.v1.CreatePoolRequest\x1a\x18.oarlock.v1.PoolResponse\x12G\n" +
 	"\tSetPolicy\x12 .oarlock.v1.SetPoolPolicyRequest\x1a\x18.oarlock.v1.PoolResponse\x12A\n" +
@@ -7070,7 +7209,8 @@ const file_oarlock_v1_pool_proto_rawDesc = "" +
 	"\tAddShards\x12\x1c.oarlock.v1.AddShardsRequest\x1a\x18.oarlock.v1.PoolResponse\x12I\n" +
 	"\fRemoveShards\x12\x1f.oarlock.v1.RemoveShardsRequest\x1a\x18.oarlock.v1.PoolResponse\x12=\n" +
 	"\x04Join\x12\x1b.oarlock.v1.JoinPoolRequest\x1a\x18.oarlock.v1.PoolResponse\x12?\n" +
-	"\x05Leave\x12\x1c.oarlock.v1.LeavePoolRequest\x1a\x18.oarlock.v1.PoolResponse\x12A\n" +
+	"\x05Leave\x12\x1c.oarlock.v1.LeavePoolRequest\x1a\x18.oarlock.v1.PoolResponse\x12G\n" +
+	"\x06Depart\x12\x1d.oarlock.v1.DepartPoolRequest\x1a\x1e.oarlock.v1.DepartPoolResponse\x12A\n" +
 	"\x05Ready\x12\x1e.oarlock.v1.ShardsReadyRequest\x1a\x18.oarlock.v1.PoolResponse\x12E\n" +
 	"\aRelease\x12 .oarlock.v1.ReleaseShardsRequest\x1a\x18.oarlock.v1.PoolResponse\x12A\n" +
 	"\x06Report\x12\x1d.oarlock.v1.ReportLoadRequest\x1a\x18.oarlock.v1.PoolResponse\x12Q\n" +
@@ -7102,7 +7242,7 @@ func file_oarlock_v1_pool_proto_rawDescGZIP() []byte {
 }
 
 var file_oarlock_v1_pool_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_oarlock_v1_pool_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
+var file_oarlock_v1_pool_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
 var file_oarlock_v1_pool_proto_goTypes = []any{
 	(PoolMemberState)(0),                          // 0: oarlock.v1.PoolMemberState
 	(PoolPolicy_Spread)(0),                        // 1: oarlock.v1.PoolPolicy.Spread
@@ -7120,253 +7260,259 @@ var file_oarlock_v1_pool_proto_goTypes = []any{
 	(*RemoveShardsRequest)(nil),                   // 13: oarlock.v1.RemoveShardsRequest
 	(*JoinPoolRequest)(nil),                       // 14: oarlock.v1.JoinPoolRequest
 	(*LeavePoolRequest)(nil),                      // 15: oarlock.v1.LeavePoolRequest
-	(*ShardsReadyRequest)(nil),                    // 16: oarlock.v1.ShardsReadyRequest
-	(*OwnedShard)(nil),                            // 17: oarlock.v1.OwnedShard
-	(*ReleaseShardsRequest)(nil),                  // 18: oarlock.v1.ReleaseShardsRequest
-	(*ReportLoadRequest)(nil),                     // 19: oarlock.v1.ReportLoadRequest
-	(*SetPoolMemberStateRequest)(nil),             // 20: oarlock.v1.SetPoolMemberStateRequest
-	(*PinShardRequest)(nil),                       // 21: oarlock.v1.PinShardRequest
-	(*SetShardWeightsRequest)(nil),                // 22: oarlock.v1.SetShardWeightsRequest
-	(*PausePoolRequest)(nil),                      // 23: oarlock.v1.PausePoolRequest
-	(*MoveShardRequest)(nil),                      // 24: oarlock.v1.MoveShardRequest
-	(*ForceShardRequest)(nil),                     // 25: oarlock.v1.ForceShardRequest
-	(*PoolOp)(nil),                                // 26: oarlock.v1.PoolOp
-	(*PoolResponse)(nil),                          // 27: oarlock.v1.PoolResponse
-	(*PoolResult)(nil),                            // 28: oarlock.v1.PoolResult
-	(*ListPoolsRequest)(nil),                      // 29: oarlock.v1.ListPoolsRequest
-	(*DescribePoolRequest)(nil),                   // 30: oarlock.v1.DescribePoolRequest
-	(*DescribeShardRequest)(nil),                  // 31: oarlock.v1.DescribeShardRequest
-	(*PoolQuery)(nil),                             // 32: oarlock.v1.PoolQuery
-	(*PoolAnswer)(nil),                            // 33: oarlock.v1.PoolAnswer
-	(*PoolSummary)(nil),                           // 34: oarlock.v1.PoolSummary
-	(*PoolInfo)(nil),                              // 35: oarlock.v1.PoolInfo
-	(*PoolMember)(nil),                            // 36: oarlock.v1.PoolMember
-	(*PoolShard)(nil),                             // 37: oarlock.v1.PoolShard
-	(*ShardOwner)(nil),                            // 38: oarlock.v1.ShardOwner
-	(*ShardPrimary)(nil),                          // 39: oarlock.v1.ShardPrimary
-	(*ShardSecondary)(nil),                        // 40: oarlock.v1.ShardSecondary
-	(*PoolEvent)(nil),                             // 41: oarlock.v1.PoolEvent
-	(*RouteRequest)(nil),                          // 42: oarlock.v1.RouteRequest
-	(*RouteResponse)(nil),                         // 43: oarlock.v1.RouteResponse
-	(*RouteTable)(nil),                            // 44: oarlock.v1.RouteTable
-	(*RouteMember)(nil),                           // 45: oarlock.v1.RouteMember
-	(*ShardRoute)(nil),                            // 46: oarlock.v1.ShardRoute
-	(*RouteChanges)(nil),                          // 47: oarlock.v1.RouteChanges
-	(*RouteChange)(nil),                           // 48: oarlock.v1.RouteChange
-	(*FollowMemberRequest)(nil),                   // 49: oarlock.v1.FollowMemberRequest
-	(*ShardStates)(nil),                           // 50: oarlock.v1.ShardStates
-	(*ShardState)(nil),                            // 51: oarlock.v1.ShardState
-	(*ExplainShardRequest)(nil),                   // 52: oarlock.v1.ExplainShardRequest
-	(*ExplainShardResponse)(nil),                  // 53: oarlock.v1.ExplainShardResponse
-	(*PlanPoolRequest)(nil),                       // 54: oarlock.v1.PlanPoolRequest
-	(*WhatIf)(nil),                                // 55: oarlock.v1.WhatIf
-	(*PlanPoolResponse)(nil),                      // 56: oarlock.v1.PlanPoolResponse
-	(*PlanStep)(nil),                              // 57: oarlock.v1.PlanStep
-	(*PoolAnswer_Pools)(nil),                      // 58: oarlock.v1.PoolAnswer.Pools
-	(*ShardPrimary_Unassigned)(nil),               // 59: oarlock.v1.ShardPrimary.Unassigned
-	(*ShardPrimary_Moving)(nil),                   // 60: oarlock.v1.ShardPrimary.Moving
-	(*ShardPrimary_Withheld)(nil),                 // 61: oarlock.v1.ShardPrimary.Withheld
-	(*PoolEvent_Created)(nil),                     // 62: oarlock.v1.PoolEvent.Created
-	(*PoolEvent_Paused)(nil),                      // 63: oarlock.v1.PoolEvent.Paused
-	(*PoolEvent_Away)(nil),                        // 64: oarlock.v1.PoolEvent.Away
-	(*PoolEvent_MemberStateSet)(nil),              // 65: oarlock.v1.PoolEvent.MemberStateSet
-	(*PoolEvent_ShardTuned)(nil),                  // 66: oarlock.v1.PoolEvent.ShardTuned
-	(*PoolEvent_Granted)(nil),                     // 67: oarlock.v1.PoolEvent.Granted
-	(*PoolEvent_Moving)(nil),                      // 68: oarlock.v1.PoolEvent.Moving
-	(*PoolEvent_MoveCancelled)(nil),               // 69: oarlock.v1.PoolEvent.MoveCancelled
-	(*PoolEvent_Lost)(nil),                        // 70: oarlock.v1.PoolEvent.Lost
-	(*PoolEvent_Copy)(nil),                        // 71: oarlock.v1.PoolEvent.Copy
-	(*ShardRoute_Copy)(nil),                       // 72: oarlock.v1.ShardRoute.Copy
-	(*RouteChange_OwnerChange)(nil),               // 73: oarlock.v1.RouteChange.OwnerChange
-	(*RouteChange_CopyChange)(nil),                // 74: oarlock.v1.RouteChange.CopyChange
-	(*ExplainShardResponse_Obstacle)(nil),         // 75: oarlock.v1.ExplainShardResponse.Obstacle
-	(*ExplainShardResponse_Candidate)(nil),        // 76: oarlock.v1.ExplainShardResponse.Candidate
-	(*WhatIf_Add)(nil),                            // 77: oarlock.v1.WhatIf.Add
-	(*WhatIf_SetState)(nil),                       // 78: oarlock.v1.WhatIf.SetState
-	(*WhatIf_Pin)(nil),                            // 79: oarlock.v1.WhatIf.Pin
-	(*PlanPoolResponse_Transfer)(nil),             // 80: oarlock.v1.PlanPoolResponse.Transfer
-	(*PlanPoolResponse_Load)(nil),                 // 81: oarlock.v1.PlanPoolResponse.Load
-	(*WriteOptions)(nil),                          // 82: oarlock.v1.WriteOptions
-	(*Header)(nil),                                // 83: oarlock.v1.Header
-	(*ReadOptions)(nil),                           // 84: oarlock.v1.ReadOptions
+	(*DepartPoolRequest)(nil),                     // 16: oarlock.v1.DepartPoolRequest
+	(*DepartPoolResponse)(nil),                    // 17: oarlock.v1.DepartPoolResponse
+	(*ShardsReadyRequest)(nil),                    // 18: oarlock.v1.ShardsReadyRequest
+	(*OwnedShard)(nil),                            // 19: oarlock.v1.OwnedShard
+	(*ReleaseShardsRequest)(nil),                  // 20: oarlock.v1.ReleaseShardsRequest
+	(*ReportLoadRequest)(nil),                     // 21: oarlock.v1.ReportLoadRequest
+	(*SetPoolMemberStateRequest)(nil),             // 22: oarlock.v1.SetPoolMemberStateRequest
+	(*PinShardRequest)(nil),                       // 23: oarlock.v1.PinShardRequest
+	(*SetShardWeightsRequest)(nil),                // 24: oarlock.v1.SetShardWeightsRequest
+	(*PausePoolRequest)(nil),                      // 25: oarlock.v1.PausePoolRequest
+	(*MoveShardRequest)(nil),                      // 26: oarlock.v1.MoveShardRequest
+	(*ForceShardRequest)(nil),                     // 27: oarlock.v1.ForceShardRequest
+	(*PoolOp)(nil),                                // 28: oarlock.v1.PoolOp
+	(*PoolResponse)(nil),                          // 29: oarlock.v1.PoolResponse
+	(*PoolResult)(nil),                            // 30: oarlock.v1.PoolResult
+	(*ListPoolsRequest)(nil),                      // 31: oarlock.v1.ListPoolsRequest
+	(*DescribePoolRequest)(nil),                   // 32: oarlock.v1.DescribePoolRequest
+	(*DescribeShardRequest)(nil),                  // 33: oarlock.v1.DescribeShardRequest
+	(*PoolQuery)(nil),                             // 34: oarlock.v1.PoolQuery
+	(*PoolAnswer)(nil),                            // 35: oarlock.v1.PoolAnswer
+	(*PoolSummary)(nil),                           // 36: oarlock.v1.PoolSummary
+	(*PoolInfo)(nil),                              // 37: oarlock.v1.PoolInfo
+	(*PoolMember)(nil),                            // 38: oarlock.v1.PoolMember
+	(*PoolShard)(nil),                             // 39: oarlock.v1.PoolShard
+	(*ShardOwner)(nil),                            // 40: oarlock.v1.ShardOwner
+	(*ShardPrimary)(nil),                          // 41: oarlock.v1.ShardPrimary
+	(*ShardSecondary)(nil),                        // 42: oarlock.v1.ShardSecondary
+	(*PoolEvent)(nil),                             // 43: oarlock.v1.PoolEvent
+	(*RouteRequest)(nil),                          // 44: oarlock.v1.RouteRequest
+	(*RouteResponse)(nil),                         // 45: oarlock.v1.RouteResponse
+	(*RouteTable)(nil),                            // 46: oarlock.v1.RouteTable
+	(*RouteMember)(nil),                           // 47: oarlock.v1.RouteMember
+	(*ShardRoute)(nil),                            // 48: oarlock.v1.ShardRoute
+	(*RouteChanges)(nil),                          // 49: oarlock.v1.RouteChanges
+	(*RouteChange)(nil),                           // 50: oarlock.v1.RouteChange
+	(*FollowMemberRequest)(nil),                   // 51: oarlock.v1.FollowMemberRequest
+	(*ShardStates)(nil),                           // 52: oarlock.v1.ShardStates
+	(*ShardState)(nil),                            // 53: oarlock.v1.ShardState
+	(*ExplainShardRequest)(nil),                   // 54: oarlock.v1.ExplainShardRequest
+	(*ExplainShardResponse)(nil),                  // 55: oarlock.v1.ExplainShardResponse
+	(*PlanPoolRequest)(nil),                       // 56: oarlock.v1.PlanPoolRequest
+	(*WhatIf)(nil),                                // 57: oarlock.v1.WhatIf
+	(*PlanPoolResponse)(nil),                      // 58: oarlock.v1.PlanPoolResponse
+	(*PlanStep)(nil),                              // 59: oarlock.v1.PlanStep
+	(*PoolAnswer_Pools)(nil),                      // 60: oarlock.v1.PoolAnswer.Pools
+	(*ShardPrimary_Unassigned)(nil),               // 61: oarlock.v1.ShardPrimary.Unassigned
+	(*ShardPrimary_Moving)(nil),                   // 62: oarlock.v1.ShardPrimary.Moving
+	(*ShardPrimary_Withheld)(nil),                 // 63: oarlock.v1.ShardPrimary.Withheld
+	(*PoolEvent_Created)(nil),                     // 64: oarlock.v1.PoolEvent.Created
+	(*PoolEvent_Paused)(nil),                      // 65: oarlock.v1.PoolEvent.Paused
+	(*PoolEvent_Away)(nil),                        // 66: oarlock.v1.PoolEvent.Away
+	(*PoolEvent_MemberStateSet)(nil),              // 67: oarlock.v1.PoolEvent.MemberStateSet
+	(*PoolEvent_ShardTuned)(nil),                  // 68: oarlock.v1.PoolEvent.ShardTuned
+	(*PoolEvent_Granted)(nil),                     // 69: oarlock.v1.PoolEvent.Granted
+	(*PoolEvent_Moving)(nil),                      // 70: oarlock.v1.PoolEvent.Moving
+	(*PoolEvent_MoveCancelled)(nil),               // 71: oarlock.v1.PoolEvent.MoveCancelled
+	(*PoolEvent_Lost)(nil),                        // 72: oarlock.v1.PoolEvent.Lost
+	(*PoolEvent_Copy)(nil),                        // 73: oarlock.v1.PoolEvent.Copy
+	(*ShardRoute_Copy)(nil),                       // 74: oarlock.v1.ShardRoute.Copy
+	(*RouteChange_OwnerChange)(nil),               // 75: oarlock.v1.RouteChange.OwnerChange
+	(*RouteChange_CopyChange)(nil),                // 76: oarlock.v1.RouteChange.CopyChange
+	(*ExplainShardResponse_Obstacle)(nil),         // 77: oarlock.v1.ExplainShardResponse.Obstacle
+	(*ExplainShardResponse_Candidate)(nil),        // 78: oarlock.v1.ExplainShardResponse.Candidate
+	(*WhatIf_Add)(nil),                            // 79: oarlock.v1.WhatIf.Add
+	(*WhatIf_SetState)(nil),                       // 80: oarlock.v1.WhatIf.SetState
+	(*WhatIf_Pin)(nil),                            // 81: oarlock.v1.WhatIf.Pin
+	(*PlanPoolResponse_Transfer)(nil),             // 82: oarlock.v1.PlanPoolResponse.Transfer
+	(*PlanPoolResponse_Load)(nil),                 // 83: oarlock.v1.PlanPoolResponse.Load
+	(*WriteOptions)(nil),                          // 84: oarlock.v1.WriteOptions
+	(*Header)(nil),                                // 85: oarlock.v1.Header
+	(*ReadOptions)(nil),                           // 86: oarlock.v1.ReadOptions
 }
 var file_oarlock_v1_pool_proto_depIdxs = []int32{
 	1,   // 0: oarlock.v1.PoolPolicy.spread:type_name -> oarlock.v1.PoolPolicy.Spread
 	6,   // 1: oarlock.v1.CreatePoolRequest.shards:type_name -> oarlock.v1.ShardSet
 	7,   // 2: oarlock.v1.CreatePoolRequest.policy:type_name -> oarlock.v1.PoolPolicy
-	82,  // 3: oarlock.v1.CreatePoolRequest.options:type_name -> oarlock.v1.WriteOptions
+	84,  // 3: oarlock.v1.CreatePoolRequest.options:type_name -> oarlock.v1.WriteOptions
 	7,   // 4: oarlock.v1.SetPoolPolicyRequest.policy:type_name -> oarlock.v1.PoolPolicy
-	82,  // 5: oarlock.v1.SetPoolPolicyRequest.options:type_name -> oarlock.v1.WriteOptions
-	82,  // 6: oarlock.v1.DeletePoolRequest.options:type_name -> oarlock.v1.WriteOptions
+	84,  // 5: oarlock.v1.SetPoolPolicyRequest.options:type_name -> oarlock.v1.WriteOptions
+	84,  // 6: oarlock.v1.DeletePoolRequest.options:type_name -> oarlock.v1.WriteOptions
 	11,  // 7: oarlock.v1.AddShardsRequest.shards:type_name -> oarlock.v1.ShardNumber
-	82,  // 8: oarlock.v1.AddShardsRequest.options:type_name -> oarlock.v1.WriteOptions
-	82,  // 9: oarlock.v1.RemoveShardsRequest.options:type_name -> oarlock.v1.WriteOptions
-	82,  // 10: oarlock.v1.JoinPoolRequest.options:type_name -> oarlock.v1.WriteOptions
-	82,  // 11: oarlock.v1.LeavePoolRequest.options:type_name -> oarlock.v1.WriteOptions
-	82,  // 12: oarlock.v1.ShardsReadyRequest.options:type_name -> oarlock.v1.WriteOptions
-	17,  // 13: oarlock.v1.ReleaseShardsRequest.shards:type_name -> oarlock.v1.OwnedShard
-	82,  // 14: oarlock.v1.ReleaseShardsRequest.options:type_name -> oarlock.v1.WriteOptions
-	11,  // 15: oarlock.v1.ReportLoadRequest.loads:type_name -> oarlock.v1.ShardNumber
-	82,  // 16: oarlock.v1.ReportLoadRequest.options:type_name -> oarlock.v1.WriteOptions
-	0,   // 17: oarlock.v1.SetPoolMemberStateRequest.state:type_name -> oarlock.v1.PoolMemberState
-	82,  // 18: oarlock.v1.SetPoolMemberStateRequest.options:type_name -> oarlock.v1.WriteOptions
-	82,  // 19: oarlock.v1.PinShardRequest.options:type_name -> oarlock.v1.WriteOptions
-	11,  // 20: oarlock.v1.SetShardWeightsRequest.weights:type_name -> oarlock.v1.ShardNumber
-	82,  // 21: oarlock.v1.SetShardWeightsRequest.options:type_name -> oarlock.v1.WriteOptions
-	82,  // 22: oarlock.v1.PausePoolRequest.options:type_name -> oarlock.v1.WriteOptions
-	82,  // 23: oarlock.v1.MoveShardRequest.options:type_name -> oarlock.v1.WriteOptions
-	82,  // 24: oarlock.v1.ForceShardRequest.options:type_name -> oarlock.v1.WriteOptions
-	8,   // 25: oarlock.v1.PoolOp.create:type_name -> oarlock.v1.CreatePoolRequest
-	9,   // 26: oarlock.v1.PoolOp.set_policy:type_name -> oarlock.v1.SetPoolPolicyRequest
-	10,  // 27: oarlock.v1.PoolOp.delete:type_name -> oarlock.v1.DeletePoolRequest
-	12,  // 28: oarlock.v1.PoolOp.add_shards:type_name -> oarlock.v1.AddShardsRequest
-	13,  // 29: oarlock.v1.PoolOp.remove_shards:type_name -> oarlock.v1.RemoveShardsRequest
-	14,  // 30: oarlock.v1.PoolOp.join:type_name -> oarlock.v1.JoinPoolRequest
-	15,  // 31: oarlock.v1.PoolOp.leave:type_name -> oarlock.v1.LeavePoolRequest
-	16,  // 32: oarlock.v1.PoolOp.ready:type_name -> oarlock.v1.ShardsReadyRequest
-	18,  // 33: oarlock.v1.PoolOp.release:type_name -> oarlock.v1.ReleaseShardsRequest
-	19,  // 34: oarlock.v1.PoolOp.report:type_name -> oarlock.v1.ReportLoadRequest
-	20,  // 35: oarlock.v1.PoolOp.set_member_state:type_name -> oarlock.v1.SetPoolMemberStateRequest
-	21,  // 36: oarlock.v1.PoolOp.pin:type_name -> oarlock.v1.PinShardRequest
-	22,  // 37: oarlock.v1.PoolOp.set_weights:type_name -> oarlock.v1.SetShardWeightsRequest
-	23,  // 38: oarlock.v1.PoolOp.pause:type_name -> oarlock.v1.PausePoolRequest
-	24,  // 39: oarlock.v1.PoolOp.move:type_name -> oarlock.v1.MoveShardRequest
-	25,  // 40: oarlock.v1.PoolOp.force:type_name -> oarlock.v1.ForceShardRequest
-	83,  // 41: oarlock.v1.PoolResponse.header:type_name -> oarlock.v1.Header
-	28,  // 42: oarlock.v1.PoolResponse.result:type_name -> oarlock.v1.PoolResult
-	17,  // 43: oarlock.v1.PoolResult.owned:type_name -> oarlock.v1.OwnedShard
-	84,  // 44: oarlock.v1.ListPoolsRequest.options:type_name -> oarlock.v1.ReadOptions
-	84,  // 45: oarlock.v1.DescribePoolRequest.options:type_name -> oarlock.v1.ReadOptions
-	84,  // 46: oarlock.v1.DescribeShardRequest.options:type_name -> oarlock.v1.ReadOptions
-	29,  // 47: oarlock.v1.PoolQuery.list:type_name -> oarlock.v1.ListPoolsRequest
-	30,  // 48: oarlock.v1.PoolQuery.describe:type_name -> oarlock.v1.DescribePoolRequest
-	31,  // 49: oarlock.v1.PoolQuery.shard:type_name -> oarlock.v1.DescribeShardRequest
-	83,  // 50: oarlock.v1.PoolAnswer.header:type_name -> oarlock.v1.Header
-	58,  // 51: oarlock.v1.PoolAnswer.listed:type_name -> oarlock.v1.PoolAnswer.Pools
-	35,  // 52: oarlock.v1.PoolAnswer.described:type_name -> oarlock.v1.PoolInfo
-	37,  // 53: oarlock.v1.PoolAnswer.shard:type_name -> oarlock.v1.PoolShard
-	6,   // 54: oarlock.v1.PoolSummary.shards:type_name -> oarlock.v1.ShardSet
-	6,   // 55: oarlock.v1.PoolInfo.shards_of:type_name -> oarlock.v1.ShardSet
-	7,   // 56: oarlock.v1.PoolInfo.policy:type_name -> oarlock.v1.PoolPolicy
-	36,  // 57: oarlock.v1.PoolInfo.members:type_name -> oarlock.v1.PoolMember
-	37,  // 58: oarlock.v1.PoolInfo.shards:type_name -> oarlock.v1.PoolShard
-	0,   // 59: oarlock.v1.PoolMember.state:type_name -> oarlock.v1.PoolMemberState
-	39,  // 60: oarlock.v1.PoolShard.primary:type_name -> oarlock.v1.ShardPrimary
-	40,  // 61: oarlock.v1.PoolShard.secondaries:type_name -> oarlock.v1.ShardSecondary
-	59,  // 62: oarlock.v1.ShardPrimary.unassigned:type_name -> oarlock.v1.ShardPrimary.Unassigned
-	38,  // 63: oarlock.v1.ShardPrimary.owned:type_name -> oarlock.v1.ShardOwner
-	60,  // 64: oarlock.v1.ShardPrimary.moving:type_name -> oarlock.v1.ShardPrimary.Moving
-	61,  // 65: oarlock.v1.ShardPrimary.withheld:type_name -> oarlock.v1.ShardPrimary.Withheld
-	62,  // 66: oarlock.v1.PoolEvent.created:type_name -> oarlock.v1.PoolEvent.Created
-	7,   // 67: oarlock.v1.PoolEvent.policy_set:type_name -> oarlock.v1.PoolPolicy
-	63,  // 68: oarlock.v1.PoolEvent.paused:type_name -> oarlock.v1.PoolEvent.Paused
-	36,  // 69: oarlock.v1.PoolEvent.joined:type_name -> oarlock.v1.PoolMember
-	64,  // 70: oarlock.v1.PoolEvent.away:type_name -> oarlock.v1.PoolEvent.Away
-	65,  // 71: oarlock.v1.PoolEvent.member_state_set:type_name -> oarlock.v1.PoolEvent.MemberStateSet
-	11,  // 72: oarlock.v1.PoolEvent.shard_added:type_name -> oarlock.v1.ShardNumber
-	66,  // 73: oarlock.v1.PoolEvent.shard_tuned:type_name -> oarlock.v1.PoolEvent.ShardTuned
-	67,  // 74: oarlock.v1.PoolEvent.granted:type_name -> oarlock.v1.PoolEvent.Granted
-	68,  // 75: oarlock.v1.PoolEvent.preparing:type_name -> oarlock.v1.PoolEvent.Moving
-	68,  // 76: oarlock.v1.PoolEvent.draining:type_name -> oarlock.v1.PoolEvent.Moving
-	69,  // 77: oarlock.v1.PoolEvent.move_cancelled:type_name -> oarlock.v1.PoolEvent.MoveCancelled
-	70,  // 78: oarlock.v1.PoolEvent.lost:type_name -> oarlock.v1.PoolEvent.Lost
-	71,  // 79: oarlock.v1.PoolEvent.secondary_added:type_name -> oarlock.v1.PoolEvent.Copy
-	71,  // 80: oarlock.v1.PoolEvent.secondary_ready:type_name -> oarlock.v1.PoolEvent.Copy
-	71,  // 81: oarlock.v1.PoolEvent.secondary_dropped:type_name -> oarlock.v1.PoolEvent.Copy
-	84,  // 82: oarlock.v1.RouteRequest.options:type_name -> oarlock.v1.ReadOptions
-	44,  // 83: oarlock.v1.RouteResponse.table:type_name -> oarlock.v1.RouteTable
-	47,  // 84: oarlock.v1.RouteResponse.changes:type_name -> oarlock.v1.RouteChanges
-	45,  // 85: oarlock.v1.RouteTable.members:type_name -> oarlock.v1.RouteMember
-	46,  // 86: oarlock.v1.RouteTable.shards:type_name -> oarlock.v1.ShardRoute
-	72,  // 87: oarlock.v1.ShardRoute.secondaries:type_name -> oarlock.v1.ShardRoute.Copy
-	48,  // 88: oarlock.v1.RouteChanges.changes:type_name -> oarlock.v1.RouteChange
-	44,  // 89: oarlock.v1.RouteChanges.founded:type_name -> oarlock.v1.RouteTable
-	45,  // 90: oarlock.v1.RouteChange.member:type_name -> oarlock.v1.RouteMember
-	46,  // 91: oarlock.v1.RouteChange.shard:type_name -> oarlock.v1.ShardRoute
-	73,  // 92: oarlock.v1.RouteChange.owner:type_name -> oarlock.v1.RouteChange.OwnerChange
-	74,  // 93: oarlock.v1.RouteChange.copy:type_name -> oarlock.v1.RouteChange.CopyChange
-	74,  // 94: oarlock.v1.RouteChange.copy_gone:type_name -> oarlock.v1.RouteChange.CopyChange
-	83,  // 95: oarlock.v1.ShardStates.header:type_name -> oarlock.v1.Header
-	51,  // 96: oarlock.v1.ShardStates.shards:type_name -> oarlock.v1.ShardState
-	2,   // 97: oarlock.v1.ShardState.lost:type_name -> oarlock.v1.PoolEvent.Loss
-	84,  // 98: oarlock.v1.ExplainShardRequest.options:type_name -> oarlock.v1.ReadOptions
-	83,  // 99: oarlock.v1.ExplainShardResponse.header:type_name -> oarlock.v1.Header
-	37,  // 100: oarlock.v1.ExplainShardResponse.shard:type_name -> oarlock.v1.PoolShard
-	57,  // 101: oarlock.v1.ExplainShardResponse.next:type_name -> oarlock.v1.PlanStep
-	75,  // 102: oarlock.v1.ExplainShardResponse.obstacles:type_name -> oarlock.v1.ExplainShardResponse.Obstacle
-	76,  // 103: oarlock.v1.ExplainShardResponse.candidates:type_name -> oarlock.v1.ExplainShardResponse.Candidate
-	55,  // 104: oarlock.v1.PlanPoolRequest.changes:type_name -> oarlock.v1.WhatIf
-	84,  // 105: oarlock.v1.PlanPoolRequest.options:type_name -> oarlock.v1.ReadOptions
-	77,  // 106: oarlock.v1.WhatIf.add:type_name -> oarlock.v1.WhatIf.Add
-	78,  // 107: oarlock.v1.WhatIf.set_state:type_name -> oarlock.v1.WhatIf.SetState
-	11,  // 108: oarlock.v1.WhatIf.set_weight:type_name -> oarlock.v1.ShardNumber
-	79,  // 109: oarlock.v1.WhatIf.pin:type_name -> oarlock.v1.WhatIf.Pin
-	83,  // 110: oarlock.v1.PlanPoolResponse.header:type_name -> oarlock.v1.Header
-	57,  // 111: oarlock.v1.PlanPoolResponse.steps:type_name -> oarlock.v1.PlanStep
-	80,  // 112: oarlock.v1.PlanPoolResponse.transfers:type_name -> oarlock.v1.PlanPoolResponse.Transfer
-	81,  // 113: oarlock.v1.PlanPoolResponse.before:type_name -> oarlock.v1.PlanPoolResponse.Load
-	81,  // 114: oarlock.v1.PlanPoolResponse.after:type_name -> oarlock.v1.PlanPoolResponse.Load
-	5,   // 115: oarlock.v1.PlanStep.kind:type_name -> oarlock.v1.PlanStep.Kind
-	34,  // 116: oarlock.v1.PoolAnswer.Pools.pools:type_name -> oarlock.v1.PoolSummary
-	38,  // 117: oarlock.v1.ShardPrimary.Moving.from:type_name -> oarlock.v1.ShardOwner
-	6,   // 118: oarlock.v1.PoolEvent.Created.shards:type_name -> oarlock.v1.ShardSet
-	7,   // 119: oarlock.v1.PoolEvent.Created.policy:type_name -> oarlock.v1.PoolPolicy
-	0,   // 120: oarlock.v1.PoolEvent.MemberStateSet.state:type_name -> oarlock.v1.PoolMemberState
-	2,   // 121: oarlock.v1.PoolEvent.Lost.loss:type_name -> oarlock.v1.PoolEvent.Loss
-	3,   // 122: oarlock.v1.ExplainShardResponse.Obstacle.kind:type_name -> oarlock.v1.ExplainShardResponse.Obstacle.Kind
-	4,   // 123: oarlock.v1.ExplainShardResponse.Candidate.excluded_by:type_name -> oarlock.v1.ExplainShardResponse.Candidate.Exclusion
-	0,   // 124: oarlock.v1.WhatIf.SetState.state:type_name -> oarlock.v1.PoolMemberState
-	8,   // 125: oarlock.v1.Pools.Create:input_type -> oarlock.v1.CreatePoolRequest
-	9,   // 126: oarlock.v1.Pools.SetPolicy:input_type -> oarlock.v1.SetPoolPolicyRequest
-	10,  // 127: oarlock.v1.Pools.Delete:input_type -> oarlock.v1.DeletePoolRequest
-	12,  // 128: oarlock.v1.Pools.AddShards:input_type -> oarlock.v1.AddShardsRequest
-	13,  // 129: oarlock.v1.Pools.RemoveShards:input_type -> oarlock.v1.RemoveShardsRequest
-	14,  // 130: oarlock.v1.Pools.Join:input_type -> oarlock.v1.JoinPoolRequest
-	15,  // 131: oarlock.v1.Pools.Leave:input_type -> oarlock.v1.LeavePoolRequest
-	16,  // 132: oarlock.v1.Pools.Ready:input_type -> oarlock.v1.ShardsReadyRequest
-	18,  // 133: oarlock.v1.Pools.Release:input_type -> oarlock.v1.ReleaseShardsRequest
-	19,  // 134: oarlock.v1.Pools.Report:input_type -> oarlock.v1.ReportLoadRequest
-	20,  // 135: oarlock.v1.Pools.SetMemberState:input_type -> oarlock.v1.SetPoolMemberStateRequest
-	21,  // 136: oarlock.v1.Pools.Pin:input_type -> oarlock.v1.PinShardRequest
-	22,  // 137: oarlock.v1.Pools.SetWeights:input_type -> oarlock.v1.SetShardWeightsRequest
-	23,  // 138: oarlock.v1.Pools.Pause:input_type -> oarlock.v1.PausePoolRequest
-	24,  // 139: oarlock.v1.Pools.Move:input_type -> oarlock.v1.MoveShardRequest
-	25,  // 140: oarlock.v1.Pools.Force:input_type -> oarlock.v1.ForceShardRequest
-	29,  // 141: oarlock.v1.Pools.List:input_type -> oarlock.v1.ListPoolsRequest
-	30,  // 142: oarlock.v1.Pools.Describe:input_type -> oarlock.v1.DescribePoolRequest
-	31,  // 143: oarlock.v1.Pools.DescribeShard:input_type -> oarlock.v1.DescribeShardRequest
-	52,  // 144: oarlock.v1.Pools.Explain:input_type -> oarlock.v1.ExplainShardRequest
-	54,  // 145: oarlock.v1.Pools.Plan:input_type -> oarlock.v1.PlanPoolRequest
-	42,  // 146: oarlock.v1.Pools.Route:input_type -> oarlock.v1.RouteRequest
-	49,  // 147: oarlock.v1.Pools.FollowMember:input_type -> oarlock.v1.FollowMemberRequest
-	27,  // 148: oarlock.v1.Pools.Create:output_type -> oarlock.v1.PoolResponse
-	27,  // 149: oarlock.v1.Pools.SetPolicy:output_type -> oarlock.v1.PoolResponse
-	27,  // 150: oarlock.v1.Pools.Delete:output_type -> oarlock.v1.PoolResponse
-	27,  // 151: oarlock.v1.Pools.AddShards:output_type -> oarlock.v1.PoolResponse
-	27,  // 152: oarlock.v1.Pools.RemoveShards:output_type -> oarlock.v1.PoolResponse
-	27,  // 153: oarlock.v1.Pools.Join:output_type -> oarlock.v1.PoolResponse
-	27,  // 154: oarlock.v1.Pools.Leave:output_type -> oarlock.v1.PoolResponse
-	27,  // 155: oarlock.v1.Pools.Ready:output_type -> oarlock.v1.PoolResponse
-	27,  // 156: oarlock.v1.Pools.Release:output_type -> oarlock.v1.PoolResponse
-	27,  // 157: oarlock.v1.Pools.Report:output_type -> oarlock.v1.PoolResponse
-	27,  // 158: oarlock.v1.Pools.SetMemberState:output_type -> oarlock.v1.PoolResponse
-	27,  // 159: oarlock.v1.Pools.Pin:output_type -> oarlock.v1.PoolResponse
-	27,  // 160: oarlock.v1.Pools.SetWeights:output_type -> oarlock.v1.PoolResponse
-	27,  // 161: oarlock.v1.Pools.Pause:output_type -> oarlock.v1.PoolResponse
-	27,  // 162: oarlock.v1.Pools.Move:output_type -> oarlock.v1.PoolResponse
-	27,  // 163: oarlock.v1.Pools.Force:output_type -> oarlock.v1.PoolResponse
-	33,  // 164: oarlock.v1.Pools.List:output_type -> oarlock.v1.PoolAnswer
-	33,  // 165: oarlock.v1.Pools.Describe:output_type -> oarlock.v1.PoolAnswer
-	33,  // 166: oarlock.v1.Pools.DescribeShard:output_type -> oarlock.v1.PoolAnswer
-	53,  // 167: oarlock.v1.Pools.Explain:output_type -> oarlock.v1.ExplainShardResponse
-	56,  // 168: oarlock.v1.Pools.Plan:output_type -> oarlock.v1.PlanPoolResponse
-	43,  // 169: oarlock.v1.Pools.Route:output_type -> oarlock.v1.RouteResponse
-	50,  // 170: oarlock.v1.Pools.FollowMember:output_type -> oarlock.v1.ShardStates
-	148, // [148:171] is the sub-list for method output_type
-	125, // [125:148] is the sub-list for method input_type
-	125, // [125:125] is the sub-list for extension type_name
-	125, // [125:125] is the sub-list for extension extendee
-	0,   // [0:125] is the sub-list for field type_name
+	84,  // 8: oarlock.v1.AddShardsRequest.options:type_name -> oarlock.v1.WriteOptions
+	84,  // 9: oarlock.v1.RemoveShardsRequest.options:type_name -> oarlock.v1.WriteOptions
+	84,  // 10: oarlock.v1.JoinPoolRequest.options:type_name -> oarlock.v1.WriteOptions
+	84,  // 11: oarlock.v1.LeavePoolRequest.options:type_name -> oarlock.v1.WriteOptions
+	84,  // 12: oarlock.v1.DepartPoolRequest.options:type_name -> oarlock.v1.WriteOptions
+	85,  // 13: oarlock.v1.DepartPoolResponse.header:type_name -> oarlock.v1.Header
+	84,  // 14: oarlock.v1.ShardsReadyRequest.options:type_name -> oarlock.v1.WriteOptions
+	19,  // 15: oarlock.v1.ReleaseShardsRequest.shards:type_name -> oarlock.v1.OwnedShard
+	84,  // 16: oarlock.v1.ReleaseShardsRequest.options:type_name -> oarlock.v1.WriteOptions
+	11,  // 17: oarlock.v1.ReportLoadRequest.loads:type_name -> oarlock.v1.ShardNumber
+	84,  // 18: oarlock.v1.ReportLoadRequest.options:type_name -> oarlock.v1.WriteOptions
+	0,   // 19: oarlock.v1.SetPoolMemberStateRequest.state:type_name -> oarlock.v1.PoolMemberState
+	84,  // 20: oarlock.v1.SetPoolMemberStateRequest.options:type_name -> oarlock.v1.WriteOptions
+	84,  // 21: oarlock.v1.PinShardRequest.options:type_name -> oarlock.v1.WriteOptions
+	11,  // 22: oarlock.v1.SetShardWeightsRequest.weights:type_name -> oarlock.v1.ShardNumber
+	84,  // 23: oarlock.v1.SetShardWeightsRequest.options:type_name -> oarlock.v1.WriteOptions
+	84,  // 24: oarlock.v1.PausePoolRequest.options:type_name -> oarlock.v1.WriteOptions
+	84,  // 25: oarlock.v1.MoveShardRequest.options:type_name -> oarlock.v1.WriteOptions
+	84,  // 26: oarlock.v1.ForceShardRequest.options:type_name -> oarlock.v1.WriteOptions
+	8,   // 27: oarlock.v1.PoolOp.create:type_name -> oarlock.v1.CreatePoolRequest
+	9,   // 28: oarlock.v1.PoolOp.set_policy:type_name -> oarlock.v1.SetPoolPolicyRequest
+	10,  // 29: oarlock.v1.PoolOp.delete:type_name -> oarlock.v1.DeletePoolRequest
+	12,  // 30: oarlock.v1.PoolOp.add_shards:type_name -> oarlock.v1.AddShardsRequest
+	13,  // 31: oarlock.v1.PoolOp.remove_shards:type_name -> oarlock.v1.RemoveShardsRequest
+	14,  // 32: oarlock.v1.PoolOp.join:type_name -> oarlock.v1.JoinPoolRequest
+	15,  // 33: oarlock.v1.PoolOp.leave:type_name -> oarlock.v1.LeavePoolRequest
+	18,  // 34: oarlock.v1.PoolOp.ready:type_name -> oarlock.v1.ShardsReadyRequest
+	20,  // 35: oarlock.v1.PoolOp.release:type_name -> oarlock.v1.ReleaseShardsRequest
+	21,  // 36: oarlock.v1.PoolOp.report:type_name -> oarlock.v1.ReportLoadRequest
+	22,  // 37: oarlock.v1.PoolOp.set_member_state:type_name -> oarlock.v1.SetPoolMemberStateRequest
+	23,  // 38: oarlock.v1.PoolOp.pin:type_name -> oarlock.v1.PinShardRequest
+	24,  // 39: oarlock.v1.PoolOp.set_weights:type_name -> oarlock.v1.SetShardWeightsRequest
+	25,  // 40: oarlock.v1.PoolOp.pause:type_name -> oarlock.v1.PausePoolRequest
+	26,  // 41: oarlock.v1.PoolOp.move:type_name -> oarlock.v1.MoveShardRequest
+	27,  // 42: oarlock.v1.PoolOp.force:type_name -> oarlock.v1.ForceShardRequest
+	85,  // 43: oarlock.v1.PoolResponse.header:type_name -> oarlock.v1.Header
+	30,  // 44: oarlock.v1.PoolResponse.result:type_name -> oarlock.v1.PoolResult
+	19,  // 45: oarlock.v1.PoolResult.owned:type_name -> oarlock.v1.OwnedShard
+	86,  // 46: oarlock.v1.ListPoolsRequest.options:type_name -> oarlock.v1.ReadOptions
+	86,  // 47: oarlock.v1.DescribePoolRequest.options:type_name -> oarlock.v1.ReadOptions
+	86,  // 48: oarlock.v1.DescribeShardRequest.options:type_name -> oarlock.v1.ReadOptions
+	31,  // 49: oarlock.v1.PoolQuery.list:type_name -> oarlock.v1.ListPoolsRequest
+	32,  // 50: oarlock.v1.PoolQuery.describe:type_name -> oarlock.v1.DescribePoolRequest
+	33,  // 51: oarlock.v1.PoolQuery.shard:type_name -> oarlock.v1.DescribeShardRequest
+	85,  // 52: oarlock.v1.PoolAnswer.header:type_name -> oarlock.v1.Header
+	60,  // 53: oarlock.v1.PoolAnswer.listed:type_name -> oarlock.v1.PoolAnswer.Pools
+	37,  // 54: oarlock.v1.PoolAnswer.described:type_name -> oarlock.v1.PoolInfo
+	39,  // 55: oarlock.v1.PoolAnswer.shard:type_name -> oarlock.v1.PoolShard
+	6,   // 56: oarlock.v1.PoolSummary.shards:type_name -> oarlock.v1.ShardSet
+	6,   // 57: oarlock.v1.PoolInfo.shards_of:type_name -> oarlock.v1.ShardSet
+	7,   // 58: oarlock.v1.PoolInfo.policy:type_name -> oarlock.v1.PoolPolicy
+	38,  // 59: oarlock.v1.PoolInfo.members:type_name -> oarlock.v1.PoolMember
+	39,  // 60: oarlock.v1.PoolInfo.shards:type_name -> oarlock.v1.PoolShard
+	0,   // 61: oarlock.v1.PoolMember.state:type_name -> oarlock.v1.PoolMemberState
+	41,  // 62: oarlock.v1.PoolShard.primary:type_name -> oarlock.v1.ShardPrimary
+	42,  // 63: oarlock.v1.PoolShard.secondaries:type_name -> oarlock.v1.ShardSecondary
+	61,  // 64: oarlock.v1.ShardPrimary.unassigned:type_name -> oarlock.v1.ShardPrimary.Unassigned
+	40,  // 65: oarlock.v1.ShardPrimary.owned:type_name -> oarlock.v1.ShardOwner
+	62,  // 66: oarlock.v1.ShardPrimary.moving:type_name -> oarlock.v1.ShardPrimary.Moving
+	63,  // 67: oarlock.v1.ShardPrimary.withheld:type_name -> oarlock.v1.ShardPrimary.Withheld
+	64,  // 68: oarlock.v1.PoolEvent.created:type_name -> oarlock.v1.PoolEvent.Created
+	7,   // 69: oarlock.v1.PoolEvent.policy_set:type_name -> oarlock.v1.PoolPolicy
+	65,  // 70: oarlock.v1.PoolEvent.paused:type_name -> oarlock.v1.PoolEvent.Paused
+	38,  // 71: oarlock.v1.PoolEvent.joined:type_name -> oarlock.v1.PoolMember
+	66,  // 72: oarlock.v1.PoolEvent.away:type_name -> oarlock.v1.PoolEvent.Away
+	67,  // 73: oarlock.v1.PoolEvent.member_state_set:type_name -> oarlock.v1.PoolEvent.MemberStateSet
+	11,  // 74: oarlock.v1.PoolEvent.shard_added:type_name -> oarlock.v1.ShardNumber
+	68,  // 75: oarlock.v1.PoolEvent.shard_tuned:type_name -> oarlock.v1.PoolEvent.ShardTuned
+	69,  // 76: oarlock.v1.PoolEvent.granted:type_name -> oarlock.v1.PoolEvent.Granted
+	70,  // 77: oarlock.v1.PoolEvent.preparing:type_name -> oarlock.v1.PoolEvent.Moving
+	70,  // 78: oarlock.v1.PoolEvent.draining:type_name -> oarlock.v1.PoolEvent.Moving
+	71,  // 79: oarlock.v1.PoolEvent.move_cancelled:type_name -> oarlock.v1.PoolEvent.MoveCancelled
+	72,  // 80: oarlock.v1.PoolEvent.lost:type_name -> oarlock.v1.PoolEvent.Lost
+	73,  // 81: oarlock.v1.PoolEvent.secondary_added:type_name -> oarlock.v1.PoolEvent.Copy
+	73,  // 82: oarlock.v1.PoolEvent.secondary_ready:type_name -> oarlock.v1.PoolEvent.Copy
+	73,  // 83: oarlock.v1.PoolEvent.secondary_dropped:type_name -> oarlock.v1.PoolEvent.Copy
+	86,  // 84: oarlock.v1.RouteRequest.options:type_name -> oarlock.v1.ReadOptions
+	46,  // 85: oarlock.v1.RouteResponse.table:type_name -> oarlock.v1.RouteTable
+	49,  // 86: oarlock.v1.RouteResponse.changes:type_name -> oarlock.v1.RouteChanges
+	47,  // 87: oarlock.v1.RouteTable.members:type_name -> oarlock.v1.RouteMember
+	48,  // 88: oarlock.v1.RouteTable.shards:type_name -> oarlock.v1.ShardRoute
+	74,  // 89: oarlock.v1.ShardRoute.secondaries:type_name -> oarlock.v1.ShardRoute.Copy
+	50,  // 90: oarlock.v1.RouteChanges.changes:type_name -> oarlock.v1.RouteChange
+	46,  // 91: oarlock.v1.RouteChanges.founded:type_name -> oarlock.v1.RouteTable
+	47,  // 92: oarlock.v1.RouteChange.member:type_name -> oarlock.v1.RouteMember
+	48,  // 93: oarlock.v1.RouteChange.shard:type_name -> oarlock.v1.ShardRoute
+	75,  // 94: oarlock.v1.RouteChange.owner:type_name -> oarlock.v1.RouteChange.OwnerChange
+	76,  // 95: oarlock.v1.RouteChange.copy:type_name -> oarlock.v1.RouteChange.CopyChange
+	76,  // 96: oarlock.v1.RouteChange.copy_gone:type_name -> oarlock.v1.RouteChange.CopyChange
+	85,  // 97: oarlock.v1.ShardStates.header:type_name -> oarlock.v1.Header
+	53,  // 98: oarlock.v1.ShardStates.shards:type_name -> oarlock.v1.ShardState
+	2,   // 99: oarlock.v1.ShardState.lost:type_name -> oarlock.v1.PoolEvent.Loss
+	86,  // 100: oarlock.v1.ExplainShardRequest.options:type_name -> oarlock.v1.ReadOptions
+	85,  // 101: oarlock.v1.ExplainShardResponse.header:type_name -> oarlock.v1.Header
+	39,  // 102: oarlock.v1.ExplainShardResponse.shard:type_name -> oarlock.v1.PoolShard
+	59,  // 103: oarlock.v1.ExplainShardResponse.next:type_name -> oarlock.v1.PlanStep
+	77,  // 104: oarlock.v1.ExplainShardResponse.obstacles:type_name -> oarlock.v1.ExplainShardResponse.Obstacle
+	78,  // 105: oarlock.v1.ExplainShardResponse.candidates:type_name -> oarlock.v1.ExplainShardResponse.Candidate
+	57,  // 106: oarlock.v1.PlanPoolRequest.changes:type_name -> oarlock.v1.WhatIf
+	86,  // 107: oarlock.v1.PlanPoolRequest.options:type_name -> oarlock.v1.ReadOptions
+	79,  // 108: oarlock.v1.WhatIf.add:type_name -> oarlock.v1.WhatIf.Add
+	80,  // 109: oarlock.v1.WhatIf.set_state:type_name -> oarlock.v1.WhatIf.SetState
+	11,  // 110: oarlock.v1.WhatIf.set_weight:type_name -> oarlock.v1.ShardNumber
+	81,  // 111: oarlock.v1.WhatIf.pin:type_name -> oarlock.v1.WhatIf.Pin
+	85,  // 112: oarlock.v1.PlanPoolResponse.header:type_name -> oarlock.v1.Header
+	59,  // 113: oarlock.v1.PlanPoolResponse.steps:type_name -> oarlock.v1.PlanStep
+	82,  // 114: oarlock.v1.PlanPoolResponse.transfers:type_name -> oarlock.v1.PlanPoolResponse.Transfer
+	83,  // 115: oarlock.v1.PlanPoolResponse.before:type_name -> oarlock.v1.PlanPoolResponse.Load
+	83,  // 116: oarlock.v1.PlanPoolResponse.after:type_name -> oarlock.v1.PlanPoolResponse.Load
+	5,   // 117: oarlock.v1.PlanStep.kind:type_name -> oarlock.v1.PlanStep.Kind
+	36,  // 118: oarlock.v1.PoolAnswer.Pools.pools:type_name -> oarlock.v1.PoolSummary
+	40,  // 119: oarlock.v1.ShardPrimary.Moving.from:type_name -> oarlock.v1.ShardOwner
+	6,   // 120: oarlock.v1.PoolEvent.Created.shards:type_name -> oarlock.v1.ShardSet
+	7,   // 121: oarlock.v1.PoolEvent.Created.policy:type_name -> oarlock.v1.PoolPolicy
+	0,   // 122: oarlock.v1.PoolEvent.MemberStateSet.state:type_name -> oarlock.v1.PoolMemberState
+	2,   // 123: oarlock.v1.PoolEvent.Lost.loss:type_name -> oarlock.v1.PoolEvent.Loss
+	3,   // 124: oarlock.v1.ExplainShardResponse.Obstacle.kind:type_name -> oarlock.v1.ExplainShardResponse.Obstacle.Kind
+	4,   // 125: oarlock.v1.ExplainShardResponse.Candidate.excluded_by:type_name -> oarlock.v1.ExplainShardResponse.Candidate.Exclusion
+	0,   // 126: oarlock.v1.WhatIf.SetState.state:type_name -> oarlock.v1.PoolMemberState
+	8,   // 127: oarlock.v1.Pools.Create:input_type -> oarlock.v1.CreatePoolRequest
+	9,   // 128: oarlock.v1.Pools.SetPolicy:input_type -> oarlock.v1.SetPoolPolicyRequest
+	10,  // 129: oarlock.v1.Pools.Delete:input_type -> oarlock.v1.DeletePoolRequest
+	12,  // 130: oarlock.v1.Pools.AddShards:input_type -> oarlock.v1.AddShardsRequest
+	13,  // 131: oarlock.v1.Pools.RemoveShards:input_type -> oarlock.v1.RemoveShardsRequest
+	14,  // 132: oarlock.v1.Pools.Join:input_type -> oarlock.v1.JoinPoolRequest
+	15,  // 133: oarlock.v1.Pools.Leave:input_type -> oarlock.v1.LeavePoolRequest
+	16,  // 134: oarlock.v1.Pools.Depart:input_type -> oarlock.v1.DepartPoolRequest
+	18,  // 135: oarlock.v1.Pools.Ready:input_type -> oarlock.v1.ShardsReadyRequest
+	20,  // 136: oarlock.v1.Pools.Release:input_type -> oarlock.v1.ReleaseShardsRequest
+	21,  // 137: oarlock.v1.Pools.Report:input_type -> oarlock.v1.ReportLoadRequest
+	22,  // 138: oarlock.v1.Pools.SetMemberState:input_type -> oarlock.v1.SetPoolMemberStateRequest
+	23,  // 139: oarlock.v1.Pools.Pin:input_type -> oarlock.v1.PinShardRequest
+	24,  // 140: oarlock.v1.Pools.SetWeights:input_type -> oarlock.v1.SetShardWeightsRequest
+	25,  // 141: oarlock.v1.Pools.Pause:input_type -> oarlock.v1.PausePoolRequest
+	26,  // 142: oarlock.v1.Pools.Move:input_type -> oarlock.v1.MoveShardRequest
+	27,  // 143: oarlock.v1.Pools.Force:input_type -> oarlock.v1.ForceShardRequest
+	31,  // 144: oarlock.v1.Pools.List:input_type -> oarlock.v1.ListPoolsRequest
+	32,  // 145: oarlock.v1.Pools.Describe:input_type -> oarlock.v1.DescribePoolRequest
+	33,  // 146: oarlock.v1.Pools.DescribeShard:input_type -> oarlock.v1.DescribeShardRequest
+	54,  // 147: oarlock.v1.Pools.Explain:input_type -> oarlock.v1.ExplainShardRequest
+	56,  // 148: oarlock.v1.Pools.Plan:input_type -> oarlock.v1.PlanPoolRequest
+	44,  // 149: oarlock.v1.Pools.Route:input_type -> oarlock.v1.RouteRequest
+	51,  // 150: oarlock.v1.Pools.FollowMember:input_type -> oarlock.v1.FollowMemberRequest
+	29,  // 151: oarlock.v1.Pools.Create:output_type -> oarlock.v1.PoolResponse
+	29,  // 152: oarlock.v1.Pools.SetPolicy:output_type -> oarlock.v1.PoolResponse
+	29,  // 153: oarlock.v1.Pools.Delete:output_type -> oarlock.v1.PoolResponse
+	29,  // 154: oarlock.v1.Pools.AddShards:output_type -> oarlock.v1.PoolResponse
+	29,  // 155: oarlock.v1.Pools.RemoveShards:output_type -> oarlock.v1.PoolResponse
+	29,  // 156: oarlock.v1.Pools.Join:output_type -> oarlock.v1.PoolResponse
+	29,  // 157: oarlock.v1.Pools.Leave:output_type -> oarlock.v1.PoolResponse
+	17,  // 158: oarlock.v1.Pools.Depart:output_type -> oarlock.v1.DepartPoolResponse
+	29,  // 159: oarlock.v1.Pools.Ready:output_type -> oarlock.v1.PoolResponse
+	29,  // 160: oarlock.v1.Pools.Release:output_type -> oarlock.v1.PoolResponse
+	29,  // 161: oarlock.v1.Pools.Report:output_type -> oarlock.v1.PoolResponse
+	29,  // 162: oarlock.v1.Pools.SetMemberState:output_type -> oarlock.v1.PoolResponse
+	29,  // 163: oarlock.v1.Pools.Pin:output_type -> oarlock.v1.PoolResponse
+	29,  // 164: oarlock.v1.Pools.SetWeights:output_type -> oarlock.v1.PoolResponse
+	29,  // 165: oarlock.v1.Pools.Pause:output_type -> oarlock.v1.PoolResponse
+	29,  // 166: oarlock.v1.Pools.Move:output_type -> oarlock.v1.PoolResponse
+	29,  // 167: oarlock.v1.Pools.Force:output_type -> oarlock.v1.PoolResponse
+	35,  // 168: oarlock.v1.Pools.List:output_type -> oarlock.v1.PoolAnswer
+	35,  // 169: oarlock.v1.Pools.Describe:output_type -> oarlock.v1.PoolAnswer
+	35,  // 170: oarlock.v1.Pools.DescribeShard:output_type -> oarlock.v1.PoolAnswer
+	55,  // 171: oarlock.v1.Pools.Explain:output_type -> oarlock.v1.ExplainShardResponse
+	58,  // 172: oarlock.v1.Pools.Plan:output_type -> oarlock.v1.PlanPoolResponse
+	45,  // 173: oarlock.v1.Pools.Route:output_type -> oarlock.v1.RouteResponse
+	52,  // 174: oarlock.v1.Pools.FollowMember:output_type -> oarlock.v1.ShardStates
+	151, // [151:175] is the sub-list for method output_type
+	127, // [127:151] is the sub-list for method input_type
+	127, // [127:127] is the sub-list for extension type_name
+	127, // [127:127] is the sub-list for extension extendee
+	0,   // [0:127] is the sub-list for field type_name
 }
 
 func init() { file_oarlock_v1_pool_proto_init() }
@@ -7379,7 +7525,7 @@ func file_oarlock_v1_pool_proto_init() {
 		(*ShardSet_Slots)(nil),
 		(*ShardSet_Named)(nil),
 	}
-	file_oarlock_v1_pool_proto_msgTypes[20].OneofWrappers = []any{
+	file_oarlock_v1_pool_proto_msgTypes[22].OneofWrappers = []any{
 		(*PoolOp_Create)(nil),
 		(*PoolOp_SetPolicy)(nil),
 		(*PoolOp_Delete)(nil),
@@ -7397,23 +7543,23 @@ func file_oarlock_v1_pool_proto_init() {
 		(*PoolOp_Move)(nil),
 		(*PoolOp_Force)(nil),
 	}
-	file_oarlock_v1_pool_proto_msgTypes[26].OneofWrappers = []any{
+	file_oarlock_v1_pool_proto_msgTypes[28].OneofWrappers = []any{
 		(*PoolQuery_List)(nil),
 		(*PoolQuery_Describe)(nil),
 		(*PoolQuery_Shard)(nil),
 	}
-	file_oarlock_v1_pool_proto_msgTypes[27].OneofWrappers = []any{
+	file_oarlock_v1_pool_proto_msgTypes[29].OneofWrappers = []any{
 		(*PoolAnswer_Listed)(nil),
 		(*PoolAnswer_Described)(nil),
 		(*PoolAnswer_Shard)(nil),
 	}
-	file_oarlock_v1_pool_proto_msgTypes[33].OneofWrappers = []any{
+	file_oarlock_v1_pool_proto_msgTypes[35].OneofWrappers = []any{
 		(*ShardPrimary_Unassigned_)(nil),
 		(*ShardPrimary_Owned)(nil),
 		(*ShardPrimary_Moving_)(nil),
 		(*ShardPrimary_Withheld_)(nil),
 	}
-	file_oarlock_v1_pool_proto_msgTypes[35].OneofWrappers = []any{
+	file_oarlock_v1_pool_proto_msgTypes[37].OneofWrappers = []any{
 		(*PoolEvent_Created_)(nil),
 		(*PoolEvent_PolicySet)(nil),
 		(*PoolEvent_Deleted)(nil),
@@ -7436,12 +7582,12 @@ func file_oarlock_v1_pool_proto_init() {
 		(*PoolEvent_SecondaryReady)(nil),
 		(*PoolEvent_SecondaryDropped)(nil),
 	}
-	file_oarlock_v1_pool_proto_msgTypes[37].OneofWrappers = []any{
+	file_oarlock_v1_pool_proto_msgTypes[39].OneofWrappers = []any{
 		(*RouteResponse_Table)(nil),
 		(*RouteResponse_Changes)(nil),
 		(*RouteResponse_Unchanged)(nil),
 	}
-	file_oarlock_v1_pool_proto_msgTypes[42].OneofWrappers = []any{
+	file_oarlock_v1_pool_proto_msgTypes[44].OneofWrappers = []any{
 		(*RouteChange_Member)(nil),
 		(*RouteChange_MemberGone)(nil),
 		(*RouteChange_Shard)(nil),
@@ -7451,13 +7597,13 @@ func file_oarlock_v1_pool_proto_init() {
 		(*RouteChange_CopyGone)(nil),
 		(*RouteChange_PoolGone)(nil),
 	}
-	file_oarlock_v1_pool_proto_msgTypes[45].OneofWrappers = []any{
+	file_oarlock_v1_pool_proto_msgTypes[47].OneofWrappers = []any{
 		(*ShardState_Preparing)(nil),
 		(*ShardState_OwnedEpoch)(nil),
 		(*ShardState_DrainingEpoch)(nil),
 		(*ShardState_Lost)(nil),
 	}
-	file_oarlock_v1_pool_proto_msgTypes[49].OneofWrappers = []any{
+	file_oarlock_v1_pool_proto_msgTypes[51].OneofWrappers = []any{
 		(*WhatIf_Add_)(nil),
 		(*WhatIf_Remove)(nil),
 		(*WhatIf_SetState_)(nil),
@@ -7470,7 +7616,7 @@ func file_oarlock_v1_pool_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_oarlock_v1_pool_proto_rawDesc), len(file_oarlock_v1_pool_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   76,
+			NumMessages:   78,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

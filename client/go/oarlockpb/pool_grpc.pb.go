@@ -27,6 +27,7 @@ const (
 	Pools_RemoveShards_FullMethodName   = "/oarlock.v1.Pools/RemoveShards"
 	Pools_Join_FullMethodName           = "/oarlock.v1.Pools/Join"
 	Pools_Leave_FullMethodName          = "/oarlock.v1.Pools/Leave"
+	Pools_Depart_FullMethodName         = "/oarlock.v1.Pools/Depart"
 	Pools_Ready_FullMethodName          = "/oarlock.v1.Pools/Ready"
 	Pools_Release_FullMethodName        = "/oarlock.v1.Pools/Release"
 	Pools_Report_FullMethodName         = "/oarlock.v1.Pools/Report"
@@ -74,13 +75,20 @@ type PoolsClient interface {
 	Join(ctx context.Context, in *JoinPoolRequest, opts ...grpc.CallOption) (*PoolResponse, error)
 	// Leaves a pool. The shards of the instance are released.
 	Leave(ctx context.Context, in *LeavePoolRequest, opts ...grpc.CallOption) (*PoolResponse, error)
+	// Hands the shards of an instance over before it leaves. The instance is DRAINING until its session ends, so a process
+	// that is killed meanwhile comes back in its former state. Waits for the hand-over, while the instance answers
+	// `FollowMember` as usual. Repeat the call until it is `finished` or your time is up; then stop the remaining work,
+	// and call `Leave`. Safe to repeat. Refused with NOT_MEMBER if the instance is no member under this session. Needs
+	// the permission of `Leave`, and release level 6; see `Queues` for the errors below it.
+	Depart(ctx context.Context, in *DepartPoolRequest, opts ...grpc.CallOption) (*DepartPoolResponse, error)
 	// Reports that an instance is ready for shards, as their next owner or as a secondary.
 	Ready(ctx context.Context, in *ShardsReadyRequest, opts ...grpc.CallOption) (*PoolResponse, error)
 	// Releases primaries: all or none.
 	Release(ctx context.Context, in *ReleaseShardsRequest, opts ...grpc.CallOption) (*PoolResponse, error)
 	// Reports the load of shards, as their owner measured it. Loads replace weights.
 	Report(ctx context.Context, in *ReportLoadRequest, opts ...grpc.CallOption) (*PoolResponse, error)
-	// Sets the state of a member: active, cordoned or draining.
+	// Sets the state of a member: active, cordoned or draining. The state outlasts the member's session. From release level
+	// 6 on there is one exception: DRAINING with a request id of the member's own session is like `Depart`.
 	SetMemberState(ctx context.Context, in *SetPoolMemberStateRequest, opts ...grpc.CallOption) (*PoolResponse, error)
 	// Pins a shard to an instance, or removes the pin.
 	Pin(ctx context.Context, in *PinShardRequest, opts ...grpc.CallOption) (*PoolResponse, error)
@@ -183,6 +191,16 @@ func (c *poolsClient) Leave(ctx context.Context, in *LeavePoolRequest, opts ...g
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PoolResponse)
 	err := c.cc.Invoke(ctx, Pools_Leave_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *poolsClient) Depart(ctx context.Context, in *DepartPoolRequest, opts ...grpc.CallOption) (*DepartPoolResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DepartPoolResponse)
+	err := c.cc.Invoke(ctx, Pools_Depart_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -396,13 +414,20 @@ type PoolsServer interface {
 	Join(context.Context, *JoinPoolRequest) (*PoolResponse, error)
 	// Leaves a pool. The shards of the instance are released.
 	Leave(context.Context, *LeavePoolRequest) (*PoolResponse, error)
+	// Hands the shards of an instance over before it leaves. The instance is DRAINING until its session ends, so a process
+	// that is killed meanwhile comes back in its former state. Waits for the hand-over, while the instance answers
+	// `FollowMember` as usual. Repeat the call until it is `finished` or your time is up; then stop the remaining work,
+	// and call `Leave`. Safe to repeat. Refused with NOT_MEMBER if the instance is no member under this session. Needs
+	// the permission of `Leave`, and release level 6; see `Queues` for the errors below it.
+	Depart(context.Context, *DepartPoolRequest) (*DepartPoolResponse, error)
 	// Reports that an instance is ready for shards, as their next owner or as a secondary.
 	Ready(context.Context, *ShardsReadyRequest) (*PoolResponse, error)
 	// Releases primaries: all or none.
 	Release(context.Context, *ReleaseShardsRequest) (*PoolResponse, error)
 	// Reports the load of shards, as their owner measured it. Loads replace weights.
 	Report(context.Context, *ReportLoadRequest) (*PoolResponse, error)
-	// Sets the state of a member: active, cordoned or draining.
+	// Sets the state of a member: active, cordoned or draining. The state outlasts the member's session. From release level
+	// 6 on there is one exception: DRAINING with a request id of the member's own session is like `Depart`.
 	SetMemberState(context.Context, *SetPoolMemberStateRequest) (*PoolResponse, error)
 	// Pins a shard to an instance, or removes the pin.
 	Pin(context.Context, *PinShardRequest) (*PoolResponse, error)
@@ -461,6 +486,9 @@ func (UnimplementedPoolsServer) Join(context.Context, *JoinPoolRequest) (*PoolRe
 }
 func (UnimplementedPoolsServer) Leave(context.Context, *LeavePoolRequest) (*PoolResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Leave not implemented")
+}
+func (UnimplementedPoolsServer) Depart(context.Context, *DepartPoolRequest) (*DepartPoolResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Depart not implemented")
 }
 func (UnimplementedPoolsServer) Ready(context.Context, *ShardsReadyRequest) (*PoolResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Ready not implemented")
@@ -653,6 +681,24 @@ func _Pools_Leave_Handler(srv interface{}, ctx context.Context, dec func(interfa
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(PoolsServer).Leave(ctx, req.(*LeavePoolRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Pools_Depart_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DepartPoolRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PoolsServer).Depart(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Pools_Depart_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PoolsServer).Depart(ctx, req.(*DepartPoolRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -965,6 +1011,10 @@ var Pools_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Leave",
 			Handler:    _Pools_Leave_Handler,
+		},
+		{
+			MethodName: "Depart",
+			Handler:    _Pools_Depart_Handler,
 		},
 		{
 			MethodName: "Ready",

@@ -4,8 +4,12 @@
 //	go serve(t.Context(), cluster.Client())
 //	cluster.RevokeLead("billing")
 //
-// It runs the program oarlock from the PATH, or from the folder that the variable TEST_PROGRAMS names. All functions fail the
-// test after an error, so call them from the test's goroutine.
+// In a program that imports this package, no client uses the cluster that the inherited environment names, nor 127.0.0.1:2379 by
+// default. A client without Endpoints connects to the test cluster if exactly one runs when the client is made. Otherwise its calls
+// fail. Child processes are not protected: give them the cluster's Endpoint.
+//
+// The package runs the program oarlock from the PATH, or from the folder that the variable TEST_PROGRAMS names. All functions
+// fail the test after an error, so call them from the test's goroutine.
 package oarlocktest
 
 import (
@@ -22,12 +26,15 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"oarlock.test/oarlock.git/client/go/internal/testcluster"
 	"oarlock.test/oarlock.git/client/go/oarlock"
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
 
 // Timeout limits every wait of this package. It is long enough for a loaded machine.
 const Timeout = time.Minute
+
+func init() { testcluster.IsLoaded.Store(true) }
 
 // Cluster is a cluster of one member that belongs to one test.
 type Cluster struct {
@@ -70,6 +77,7 @@ func Start(t testing.TB) *Cluster {
 	}
 	cluster := &Cluster{Endpoint: endpoint, t: t}
 	cluster.waitForReleaseLevel()
+	t.Cleanup(testcluster.Add(endpoint))
 	return cluster
 }
 

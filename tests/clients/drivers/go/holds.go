@@ -9,7 +9,10 @@ import (
 	"oarlock.test/oarlock.git/client/go/oarlock"
 )
 
-const checkInterval = 50 * time.Millisecond
+const (
+	checkInterval = 50 * time.Millisecond
+	maxViewAge    = 15 * time.Second
+)
 
 type heldLock struct {
 	*oarlock.Lock
@@ -17,7 +20,10 @@ type heldLock struct {
 }
 
 func (d *driver) acquire(ctx context.Context, r *request) (object, error) {
-	options := []oarlock.LockOption{oarlock.WithLockDelay(r.LockDelay.duration()), oarlock.WithPriority(r.Priority)}
+	options := []oarlock.LockOption{oarlock.WithLockDelay(r.LockDelay.duration())}
+	if r.Priority != nil {
+		options = append(options, oarlock.WithPriority(*r.Priority))
+	}
 	if r.Wait != nil {
 		options = append(options, oarlock.WithWait(r.Wait.duration()))
 	}
@@ -52,6 +58,12 @@ func (d *driver) monitor(r *request, lock *heldLock) {
 	context.AfterFunc(ctx, func() {
 		d.print(object{"notice": "lost", "hold": name, "cause": causeOf(context.Cause(ctx))}, now())
 	})
+	go func() {
+		<-lock.Stopping()
+		if ctx.Err() == nil {
+			d.print(object{"notice": "stop", "hold": name}, now())
+		}
+	}()
 	for !r.Unchecked && !lock.releasing.Load() {
 		d.reportValid(name, lock)
 		time.Sleep(checkInterval)
@@ -124,21 +136,8 @@ func (d *driver) joinPool(r *request) *poolMember {
 			return nil
 		}))
 	}
-	work := func(ctx context.Context, shard *oarlock.Shard) error {
-		name := r.As + "/" + shard.Name()
-		d.named.Store(name, shard)
-		d.print(object{"notice": "started", "hold": name, "token": shard.Guard().Token}, now())
-		for ctx.Err() == nil {
-			d.reportValid(name, shard)
-			select {
-			case <-time.After(checkInterval):
-			case <-ctx.Done():
-			}
-		}
-		for end := time.Now().Add(r.Linger.duration()); time.Now().Before(end); time.Sleep(checkInterval) {
-			d.reportValid(name, shard)
-		}
-		d.print(object{"notice": "stopped", "hold": name, "cause": causeOf(shard.Check())}, now())
+	work := func(_ context.Context, shard *oarlock.Shard) error {
+		d.work(r, r.As+"/"+shard.Name(), shard, nil)
 		return nil
 	}
 	ctx, cancel := context.WithCancel(context.Background())

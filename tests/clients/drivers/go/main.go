@@ -12,6 +12,7 @@ import (
 	"log"
 	"log/slog"
 	"os"
+	"os/signal"
 	"strings"
 	"sync"
 	"time"
@@ -52,7 +53,7 @@ type request struct {
 	Wait             *seconds
 	LockDelay        seconds `json:"lock_delay"`
 	Capacity, Weight uint64
-	Priority         uint32
+	Priority         *uint32
 	Preempt          bool
 	Unchecked        bool
 
@@ -61,9 +62,15 @@ type request struct {
 
 	Pool, Instance, Service, Address, Handle string
 	Slots, Port                              int
-	Linger                                   seconds
 	Prepare                                  bool
 	Health                                   oarlock.Health
+
+	Queue, Slot          string
+	Payload              text
+	Attempts             int
+	Delay, Pause, Linger seconds
+	Seconds, Limit       *seconds
+	Fail                 bool
 }
 
 type seconds float64
@@ -103,6 +110,9 @@ type driver struct {
 
 func main() {
 	var d driver
+	terminated := make(chan os.Signal, 1)
+	signal.Notify(terminated, unix.SIGTERM)
+
 	input := json.NewDecoder(bufio.NewReader(os.Stdin))
 	for {
 		r := new(request)
@@ -115,10 +125,28 @@ func main() {
 		d.calls.Store(r.ID, cancel)
 		if r.Call == "connect" {
 			d.answer(ctx, r)
+			go d.shutDownAt(terminated)
 		} else {
 			go d.answer(ctx, r)
 		}
 	}
+}
+
+func (d *driver) shutDownAt(terminated <-chan os.Signal) {
+	<-terminated
+	d.shutDown(oarlock.ShutdownTimeout)
+	os.Exit(0)
+}
+
+// shutDown reports whether the shutdown has ended before the limit.
+func (d *driver) shutDown(limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	err := d.client.Shutdown(ctx)
+	if err != nil {
+		log.Print(err)
+	}
+	return !errors.Is(err, context.DeadlineExceeded)
 }
 
 func (d *driver) answer(ctx context.Context, r *request) {
@@ -153,6 +181,10 @@ func describe(err error) object {
 		line["cause"] = failure.Cause
 	}
 	switch {
+	case errors.Is(err, errFailed):
+		line["error"] = "Failed"
+	case errors.Is(err, oarlock.ErrExhausted):
+		line["error"] = "Exhausted"
 	case errors.Is(err, context.Canceled):
 		line["error"] = "Cancelled"
 	case errors.Is(err, oarlock.ErrClosed):
@@ -214,6 +246,16 @@ func (d *driver) execute(ctx context.Context, r *request) (object, error) {
 		return nil, d.connect(r)
 	case "close":
 		return nil, d.client.Close()
+	case "shutdown":
+		limit := oarlock.ShutdownTimeout
+		if r.Limit != nil {
+			limit = r.Limit.duration()
+		}
+		return object{"finished": d.shutDown(limit)}, nil
+	case "health":
+		return object{"ready": d.client.Ready(), "healthy": d.client.Health().Check(maxViewAge) == nil}, nil
+	case "lead", "enqueue", "work", "once":
+		return d.runRecipe(ctx, r)
 	case "cancel":
 		d.cancel(r.Target)
 		return nil, nil

@@ -30,10 +30,10 @@ type ownedValue struct {
 	value string
 }
 
-// instanceWriter writes the record of a registered instance without undoing what an operator has done to it. It watches the
-// key, and writes only on the condition that it has seen the latest change. The turn of keyWriters protects it.
+// instanceWriter is the keyProtocol of a Registration below level 6. It does not undo what an operator has done to the record: it
+// watches the key, and writes only on the condition that it has seen the latest change.
 type instanceWriter struct {
-	changes   chan recordChange
+	changes   chan keyChange
 	stopWatch context.CancelFunc
 	// epoch is the one to which the revisions and the watch belong.
 	epoch *clusterEpoch
@@ -50,6 +50,32 @@ type instanceWriter struct {
 	override Instance
 }
 
+// needsFallback chooses the protocol at the first write, and again in a cluster that has taken the place of one of level 6.
+// A registration that has used the fallback stays with it.
+func (w *serverRegistration) needsFallback(s *session) bool {
+	if w.fallback == nil && s.epoch.needsFallback() {
+		w.fallback = &instanceWriter{unconfirmed: map[ownedValue]bool{}}
+		if w.session != nil {
+			w.fallback.epoch = w.session.epoch
+			w.fallback.known.Owner = w.session.id
+		}
+	}
+	return w.fallback != nil
+}
+
+func (w *instanceWriter) create(ctx context.Context, e *Ephemeral, s *session, options *pb.WriteOptions) (*pb.Header, *Error) {
+	header, err := plainKey{}.create(ctx, e, s, options)
+	if err == nil {
+		w.noteWritten(e, s, e.value, header.GetRevision())
+	} else if predecessor := e.writers.current; err.Kind == ErrUnknown && predecessor != nil {
+		// The earlier registration must not take this write for an operator's.
+		if earlier, ok := predecessor.protocol.(*serverRegistration); ok && earlier.fallback != nil {
+			earlier.fallback.unconfirmed[ownedValue{s.id, string(e.value)}] = true
+		}
+	}
+	return header, err
+}
+
 // startWatch watches the key after the revision seen, and ends an earlier watch.
 func (w *instanceWriter) startWatch(e *Ephemeral) {
 	if w.stopWatch != nil {
@@ -57,11 +83,17 @@ func (w *instanceWriter) startWatch(e *Ephemeral) {
 	}
 	var ctx context.Context
 	ctx, w.stopWatch = context.WithCancel(e.ctx)
-	changes := make(chan recordChange)
+	changes := make(chan keyChange)
 	w.changes = changes
 	after := w.seen
 	epoch := w.epoch
-	e.client.spawn(func() { e.client.watchRecord(ctx, epoch, e.key, after, changes) })
+	deliver := func(change recordChange) {
+		select {
+		case changes <- func() bool { return w.apply(e, change) }:
+		case <-ctx.Done():
+		}
+	}
+	e.client.spawn(func() { e.client.watchRecord(ctx, epoch, e.key, after, deliver) })
 }
 
 // noteWritten records a successful write.
@@ -77,14 +109,11 @@ func (w *instanceWriter) noteWritten(e *Ephemeral, s *session, value []byte, rev
 	}
 }
 
-// watchRecord sends the changes of a key after a revision to the channel, until the context or the epoch ends.
-func (c *Client) watchRecord(ctx context.Context, epoch *clusterEpoch, key string, after uint64, changes chan<- recordChange) {
+// watchRecord delivers the changes of a key after a revision, until the context or the epoch ends.
+func (c *Client) watchRecord(ctx context.Context, epoch *clusterEpoch, key string, after uint64, deliver func(recordChange)) {
 	send := func(change recordChange) {
 		after = change.revision
-		select {
-		case changes <- change:
-		case <-ctx.Done():
-		}
+		deliver(change)
 	}
 	var resync KeyValue
 	handle := func(frame *pb.WatchFrame) bool {
@@ -145,7 +174,7 @@ func (w *instanceWriter) apply(e *Ephemeral, change recordChange) bool {
 	default:
 		w.isReplaced = true
 		w.missingOwner = 0
-		e.client.log().Warn("oarlock: another process has replaced a registration, which returns when its key is free", "key", e.key)
+		e.warnOfReplacement()
 	}
 	if record.ModRevision != w.known.ModRevision {
 		clear(w.unconfirmed)
@@ -181,7 +210,7 @@ func (w *instanceWriter) rewrite(e *Ephemeral, s *session, own []byte) *Error {
 			}
 			return err
 		case response.GetResult().GetSucceeded() && w.isReplaced:
-			return rejection(pb.ErrorCode_KEY_EXISTS.String(), "somebody else has registered %q", e.key)
+			return replacedError(e.key)
 		case response.GetResult().GetSucceeded():
 			if isChange {
 				w.noteWritten(e, s, value, response.GetHeader().GetRevision())
@@ -237,15 +266,11 @@ func (w *instanceWriter) endIfSessionLives(e *Ephemeral, s *session) *Error {
 	return reason
 }
 
-func deregisteredError(key string) *Error {
-	return rejection(codeNotFound, "an operator has deregistered %q", key)
-}
-
 // catchUp takes in a change that has made a write fail.
 func (w *instanceWriter) catchUp(e *Ephemeral, s *session) *Error {
 	select {
-	case change := <-w.changes:
-		w.apply(e, change)
+	case apply := <-w.changes:
+		apply()
 	case <-time.After(catchUpTimeout):
 		// The change is not in the history that the watch follows, for example because the cluster was founded anew.
 		change, err := e.client.readRecord(e.ctx, e.key)

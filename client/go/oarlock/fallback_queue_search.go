@@ -49,49 +49,15 @@ func (s *queueSearch) isDue(text string) bool {
 	return false
 }
 
-// Claim waits for an item, and claims it. The context limits only the wait, which continues through outages. If the call fails,
-// the client releases a claim that comes too late.
-func (q *Queue) Claim(ctx context.Context) (*QueueItem, error) {
-	c := q.client
-	var last *Error
-	for {
-		item, search, err := q.claimNow(ctx)
-		if item != nil {
-			return item, nil
-		}
-		if err == nil {
-			err = q.awaitChange(ctx, search)
-		}
-		if interrupted := c.interruption(ctx, last); interrupted != nil {
-			if err != nil && err.previous != nil {
-				interrupted = c.interruption(ctx, err.previous)
-			}
-			return nil, interrupted
-		}
-		if err != nil && !err.temporary() {
-			return nil, err
-		}
-		if last = err; err != nil {
-			c.sleep(ctx, firstFailoverPause)
-		}
-	}
-}
-
-// TryClaim claims an item if one is free, and otherwise returns nil and no error.
-func (q *Queue) TryClaim(ctx context.Context) (*QueueItem, error) {
-	item, _, err := q.claimNow(ctx)
-	return item, err.orNil()
-}
-
-// claimNow searches until it has claimed an item, or has found none that is free.
-func (q *Queue) claimNow(ctx context.Context) (*QueueItem, *queueSearch, *Error) {
+// claimByKeys is claimNow below level 6. It searches until it has claimed an item, or has found none that is free.
+func (q *Queue) claimByKeys(ctx context.Context) (*QueueItem, itemWait, *Error) {
 	for {
 		search := &queueSearch{epoch: q.client.epoch.Load()}
 		if err := q.promoteDelayed(ctx, search); err != nil {
 			return nil, nil, err
 		}
 		if err := q.findFree(ctx, search); err != nil || len(search.free) == 0 {
-			return nil, search, err
+			return nil, func(ctx context.Context) *Error { return q.awaitChange(ctx, search) }, err
 		}
 
 		free := search.free[:min(len(search.free), queueChoices)]
@@ -215,4 +181,8 @@ func (q *Queue) awaitChange(ctx context.Context, search *queueSearch) *Error {
 		return nil
 	}
 	return err
+}
+
+func (q *Queue) idOf(part string, key []byte) string {
+	return strings.TrimPrefix(string(key), q.key(part, ""))
 }
