@@ -8,7 +8,7 @@ from suite.clusters import Installation
 from suite.play import SHORT_SESSION, Play, encode
 from suite.trace import eventually, expect
 
-from .logins import certificate, renew_token_file, token_file
+from .logins import DENIED, certificate, renew_token_file, token_file
 from .pools import POOL, SHARD, join
 from .queues import QUEUE, enqueue, until_empty
 from .registry import STEADY_SESSION, register, until_health
@@ -86,7 +86,7 @@ async def lead_outlives_a_refused_token(play: Play) -> None:
     token_file(play).write_text("outdated\n")
     a = await play.actor("a", token_file=str(token_file(play)), **certificate(play, "gateway"))
     lead = a.call("lead", "term", name=LOCK)
-    await a.get("/state").fails("Rejected")
+    await a.get("/state").fails(DENIED)
     await lead.keeps_waiting()
     await renew_token_file(play)
     await a.notice("started", "term")
@@ -182,8 +182,8 @@ async def sigterm_repeats_no_work(play: Play) -> None:
 
 
 @scenario(Installation)
-async def application_role_suffices_for_a_deployment(play: Play) -> None:
-    await deploy_once(play, await play.actor("old"), await play.actor("new"))
+async def planned_roles_suffice_for_a_deployment(play: Play) -> None:
+    await deploy_once(play, await play.actor("old", **certificate(play, "replica")), await play.actor("new"))
 
 
 @scenario(is_slow=True)

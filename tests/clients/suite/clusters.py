@@ -241,7 +241,7 @@ class Installation(Cluster):
     """The recommended installation of docs/install.md: TLS, client certificates and users, but on loopback.
 
     `app` logs in with a certificate, and `anna` with a password. Both have only the role `application`, and `agent` has
-    only the role of that name. The certificate `gateway` belongs to no user.
+    only the role of that name. `replica` has both. The certificate `gateway` belongs to no user.
     """
 
     scheme = "https"
@@ -251,7 +251,7 @@ class Installation(Cluster):
         founders = self.add_members("n1", "n2", "n3")
         # `plan` refuses loopback as a member's address, but puts further hosts into its certificate.
         hosts = [f"--member={member.name}={member.name}.invalid,{HOST},{DNS_NAME}" for member in founders]
-        users = [f"--user={user}" for user in ("me", "app", "agent", "gateway")]
+        users = [f"--user={user}" for user in ("me", "app", "agent", "replica", "gateway")]
         self._run(self.programs / "oarlock", f"--config-file={self.folder / 'own.toml'}", "plan", self._plan, *hosts, *users)
         for member in founders:
             self._configure(member)
@@ -309,5 +309,6 @@ class Installation(Cluster):
         password_file.write_text(self.PASSWORD)
         self.oarlock("auth", "add", "app", "--role=application", "--no-password")
         self.oarlock("auth", "add", "agent", "--role=agent", "--no-password")
+        self.oarlock("auth", "add", "replica", "--role=application", "--role=agent", "--no-password")
         self.oarlock("auth", "add", "anna", "--role=application", "--new-password-file", password_file)
         self.oarlock("auth", "enable")
