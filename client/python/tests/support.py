@@ -70,12 +70,15 @@ def run_oarlock(url: str, *arguments: str, user: str = "", stdin: str = "") -> s
 class ClientTest(unittest.TestCase):
     """A test with a client, and a name of its own for keys and locks."""
 
+    def endpoint(self) -> str:
+        return endpoint()
+
     def setUp(self) -> None:
         self.name = f"/{self.id()}"
         self.client = self.new_client()
 
     def new_client(self) -> oarlock.Client:
-        return self.enterContext(oarlock.Client(endpoint(), timeout=TIMEOUT, session_timeout=TIMEOUT))
+        return self.enterContext(oarlock.Client(self.endpoint(), timeout=TIMEOUT, session_timeout=TIMEOUT))
 
 
 class OutageTest(unittest.TestCase):
@@ -97,6 +100,11 @@ class OutageTest(unittest.TestCase):
         self.member.kill()
         self.member.start()
         wait_until(self.member.is_ready, "the member")
+
+
+def expire_session(client: oarlock.Client | oarlock.aio.Client) -> None:
+    """Ends a client's session in the cluster, without the client's knowledge."""
+    client._core.runtime().session().close(client._core.call())
 
 
 def set_timeout(client: oarlock.Client | oarlock.aio.Client, timeout: float) -> None:

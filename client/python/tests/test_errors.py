@@ -7,6 +7,7 @@ from unittest import mock
 from members import wait_until
 
 import oarlock
+from oarlock._ephemeral import EphemeralKey
 from oarlock._session import Session
 
 from .support import TIMEOUT, ClientTest, OutageTest, set_timeout
@@ -17,11 +18,13 @@ class FailedWriteTest(OutageTest):
         self.client.put("/key", "precious")
         self.client.lock("opens the session").release()
         key = self.client.ephemeral("/other", "first")
+        state = key._key
+        assert isinstance(state, EphemeralKey)
         self.freeze()
         with ThreadPoolExecutor() as executor:
             setting = executor.submit(key.set, "second")
-            wait_until(lambda: key._key._waiters and not key._key._is_due, "the start of the write")
-            key._key.close()
+            wait_until(lambda: state._waiters and not state._is_due, "the start of the write")
+            state.close()
             with self.subTest("close during set"):
                 self.assertIsInstance(setting.exception(TIMEOUT), oarlock.Unknown)
 
@@ -61,10 +64,13 @@ class RefusedValueTest(ClientTest):
         first = self.client.register("undone", "a", "192.0.2.1", 80)
         watch = self.client.watch("/oarlock/services/undone/")
         write = Session.write
+        lost: list[object] = []
 
         def lose_response(session: Session, method: str, request: Any, *arguments: Any) -> Any:
             response = write(session, method, request, *arguments)
-            if "compare" not in request["txn"]:
+            is_first_write = "compare" not in request["txn"] if "txn" in request else '"port":81' in request["record"]
+            if is_first_write and not lost:
+                lost.append(request)
                 raise oarlock.Unknown("the response is lost")
             return response
 

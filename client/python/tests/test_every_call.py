@@ -79,6 +79,7 @@ CASES: dict[str, Case] = {
     "Client.wait_until_covered": Case(lambda client, _: client.wait_until_covered(1), outage=oarlock.Unknown),
     "Client.leader": Case(lambda client, name: client.leader(name)),
     "Client.lead": Case(lambda client, name: client.lead(name, work_for(client)), outage=...),
+    "Client.once": Case(lambda client, name: client.once(name, "slot", work_for(client), wait=0)),
     "Client.describe_lock": Case(lambda client, name: client.describe_lock(name)),
     "Client.request_release": Case(lambda client, name: client.request_release(name)),
     "Client.create_pool": Case(lambda client, name: client.create_pool(name, shards=["a"])),
@@ -107,15 +108,15 @@ LASTING_CASES: dict[str, Case] = {
     "Registration.set_health": Case(lambda one, _: one.set_health("warning"), "register", oarlock.Unknown),
     "Registration.close": Case(lambda one, _: one.close(), "register", None),
 }
-# These send nothing. `CloseTest` covers the exception, `Client.close`.
+# These send nothing. `CloseTest` and `ShutdownTest` cover the exceptions, `Client.close` and `Client.shutdown`.
 LOCAL_METHODS = {
-    "Client": "close health queue",
+    "Client": "close health queue shutdown",
     "Cache": "close get items keys snapshot values wait_for_change",
     "Resolver": "close instances pick wait_for_change",
     "Routes": "close owner shard_of snapshot wait_for_change",
     "Watch": "close",
     "Observation": "close",
-    **dict.fromkeys(("Hold", "Lock", "Shard", "QueueItem"), "check token valid_for"),
+    **dict.fromkeys(("Hold", "Lock", "Run", "Shard", "QueueItem"), "check token valid_for"),
 }
 
 

@@ -4,6 +4,7 @@ import asyncio
 import queue
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import oarlock
 from oarlock.testing import Cluster
@@ -21,6 +22,7 @@ class LeadTest(unittest.TestCase):
     def setUp(self) -> None:
         self.name = self.id()
         self.executor = self.enterContext(ThreadPoolExecutor())
+        self.enterContext(mock.patch("oarlock._leading._FIRST_PAUSE", 0.01))
         self.client = self.enterContext(self.cluster.client(timeout=TIMEOUT, session_timeout=TIMEOUT))
 
     def test_each_way_to_notice_a_loss_leads_to_a_new_term(self) -> None:
@@ -45,11 +47,29 @@ class LeadTest(unittest.TestCase):
 
     def test_own_errors_and_resignation_end_the_call(self) -> None:
         self.assertRaises(ZeroDivisionError, self.client.lead, self.name, lambda _: 1 / 0)
-        stale = oarlock.Guard("lock", "other", 1)
-        self.assertRaises(oarlock.Fenced, self.client.lead, self.name, lambda _: self.client.add("a", guard=stale))
+        self.assertIn("ZeroDivisionError", "".join(self.client.health().failures))
+        self.assertEqual((self.client.health().is_healthy(), self.client.ready), (False, True))
+        self.assertRaises(oarlock.Rejected, self.cluster.client(timeout=TIMEOUT).lead, "x" * 5000, print)
         self.assertRaises(TypeError, self.client.lead, self.name, asyncio.sleep)
         self.client.lead(self.name, oarlock.Lock.release)
         self.assertIsNone(self.client.leader(self.name))
+        self.assertTrue(self.client.health().is_healthy())
+
+    def test_errors_of_oarlock_lead_to_a_new_term_after_a_growing_pause(self) -> None:
+        errors: list[Exception] = [
+            oarlock.Unknown("no response"),
+            oarlock.Rejected("wrong password", "PERMISSION_DENIED"),
+            oarlock.Invalid("no permission", "PERMISSION_DENIED"),
+            ExceptionGroup("tasks", [oarlock.NotProposed("no leader")]),
+        ]
+
+        def work(_: oarlock.Lock) -> None:
+            if errors:
+                raise errors.pop()
+
+        with self.assertLogs("oarlock") as log:
+            self.client.lead(self.name, work)
+        self.assertEqual([line.split()[-2] for line in log.output], ["0.01", "0.02", "0.04", "0.08"])
 
     def test_close_ends_the_leader_and_the_standby(self) -> None:
         terms: queue.SimpleQueue[oarlock.Lock] = queue.SimpleQueue()

@@ -175,6 +175,24 @@ class PickTest(ClientTest):
 
 
 class SavedListTest(OutageTest):
+    def test_expiry_does_not_empty_the_list_but_deregistration_does(self) -> None:
+        file = Path(self.enterContext(tempfile.TemporaryDirectory()), "web.json")
+        servers = [self.new_client(session_timeout=2) for _ in range(2)]
+        for server, name in zip(servers, "ab", strict=True):
+            server.register("web", name, "192.0.2.1", 80)
+        plain = self.client.resolve("web", saved_file=file)
+        keeping = self.client.resolve("web", keep_expired=True)
+        for server in servers:
+            # The process dies without a word.
+            server._core.close()
+        wait_until(lambda: not plain.instances() and keeping.revision == plain.revision, "the expiry")
+        self.assertEqual([instance.name for instance in keeping], ["a", "b"])
+        restarted = self.client.resolve("web", saved_file=file, keep_expired=True)
+        self.assertEqual([instance.name for instance in restarted], ["a", "b"])
+
+        self.client.register("web", "c", "192.0.2.1", 80).close()
+        wait_until(lambda: not keeping.instances() and '"instances": {}' in file.read_text(), "the empty list")
+
     def test_resolver_starts_from_its_file_during_an_outage(self) -> None:
         file = Path(self.enterContext(tempfile.TemporaryDirectory()), "web.json")
         self.client.register("web", "a", "192.0.2.1", 80, tags=["stable"])

@@ -161,7 +161,8 @@ class ProcessTest(ClientTest):
             # Watches take over all idle connections.
             watches = [client.watch(name) for _ in range(8)]
             resource.setrlimit(resource.RLIMIT_NOFILE, (3, 3))
-            print(runtime.session()._send_keep_alive(oarlock._concurrency.now()), flush=True)
+            choice = runtime.transport.keep_alive_choice()
+            print(runtime.session()._send_keep_alive(oarlock._concurrency.now(), choice), flush=True)
             os._exit(0)
         """
         self.assert_prints("True", program)

@@ -3,11 +3,13 @@
 import asyncio
 import json
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 from unittest import mock
 
 import oarlock
+from oarlock._session import Session
 
-from .support import TIMEOUT, ClientTest, endpoint, run_oarlock
+from .support import TIMEOUT, ClientTest, expire_session, run_oarlock
 
 
 class QueueTest(ClientTest):
@@ -16,7 +18,7 @@ class QueueTest(ClientTest):
         self.queue = self.client.queue(f"{self.name}/", attempts=2)
 
     def command(self, verb: str, *arguments: str) -> str:
-        return run_oarlock(endpoint(), "queue", verb, self.name, *arguments)
+        return run_oarlock(self.endpoint(), "queue", verb, self.name, *arguments)
 
     def test_command_line_and_library_share_their_items(self) -> None:
         self.command("put", "late", "--delay=1ms")
@@ -69,7 +71,7 @@ class QueueTest(ClientTest):
             worker = self.new_client()
             item = worker.queue(self.name).claim()
             self.assertEqual(item.attempt, attempt)
-            worker._core.runtime().session().close(worker._core.call())
+            expire_session(worker)
             self.assertRaises(oarlock.Fenced, item.complete, [oarlock.Put(self.name, "")])
         self.assertIsNone(self.queue.try_claim())
         self.assertEqual((self.queue.stats().dead, self.client.get(self.name)), (1, None))
@@ -79,7 +81,7 @@ class QueueTest(ClientTest):
             for _ in range(4):
                 self.queue.claim().complete([oarlock.Add(self.name)])
 
-        with mock.patch("oarlock._queue_keys._PAGE_KEYS", 2), ThreadPoolExecutor() as executor:
+        with mock.patch("oarlock._fallback.queue._PAGE_KEYS", 2), ThreadPoolExecutor() as executor:
             self.queue.put("held")
             held = self.queue.claim()
             workers = [executor.submit(work) for _ in range(3)]
@@ -90,9 +92,39 @@ class QueueTest(ClientTest):
                 worker.result(TIMEOUT)
         self.assertEqual([record.text for record in self.client.range(self.name)], ["12"])
 
+    def test_late_worker_respects_a_new_pause(self) -> None:
+        self.queue.put("a")
+        late = self.new_client()
+        write = Session.write
+        failures: list[bool] = []
+
+        def fail_the_item_first(session: Session, *arguments: Any) -> Any:
+            if session.id == late._core.runtime().session_id and not failures:
+                failures.append(self.queue.claim().fail("later", pause=10 * TIMEOUT))
+            return write(session, *arguments)
+
+        with mock.patch.object(Session, "write", fail_the_item_first):
+            self.assertIsNone(late.queue(self.name).try_claim())
+        self.assertEqual(failures, [True])
+
+    def test_claim_without_an_outcome_costs_no_attempt(self) -> None:
+        self.queue.put("a")
+        write = Session.write
+        lost: list[object] = []
+
+        def lose_first_response(*arguments: Any) -> Any:
+            response = write(*arguments)
+            if not lost:
+                lost.append(response)
+                raise oarlock.Unknown("the response is lost")
+            return response
+
+        with mock.patch.object(Session, "write", lose_first_response), self.queue.claim() as item:
+            self.assertEqual((len(lost), item.attempt), (1, 1))
+
     def test_cancelled_task_releases_its_item(self) -> None:
         async def main() -> None:
-            async with oarlock.aio.Client(endpoint(), timeout=TIMEOUT, session_timeout=TIMEOUT) as client:
+            async with oarlock.aio.Client(self.endpoint(), timeout=TIMEOUT, session_timeout=TIMEOUT) as client:
                 queue = client.queue(self.name)
                 working = asyncio.Event()
 

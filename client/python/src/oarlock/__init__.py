@@ -18,6 +18,7 @@ from ._errors import (
     Closed,
     Compacted,
     Error,
+    Exhausted,
     Fenced,
     Invalid,
     NotHeld,
@@ -29,11 +30,11 @@ from ._errors import (
 from ._events import CallEnded, ClientEvent, ClusterChanged, MemberChanged, SessionChanged
 from ._handles import Cache, Ephemeral, Lease, Membership, Observation, Registration, Resolver, Routes, Watch
 from ._health import ClientHealth, ViewHealth
-from ._holds import Hold, Lock, Shard
+from ._holds import Hold, Lock, Run, Shard
 from ._lock_queries import LockClaim, LockInfo, ReleaseRequest
 from ._pool_setup import PoolPolicy, slot_of
 from ._queue import Queue, QueueItem
-from ._queue_keys import QueueStats
+from ._queue_calls import QueueStats
 from ._registry import Health, Instance
 from ._txn import Add, Compare, CreateRevision, Delete, Get, ModRevision, Operation, Put, TxnResult, Value, Version
 from ._types import CasResult, Event, Guard, Leader, Owner, Record, Records
@@ -58,6 +59,7 @@ __all__ = [
     "Ephemeral",
     "Error",
     "Event",
+    "Exhausted",
     "Fenced",
     "Get",
     "Guard",
@@ -90,6 +92,7 @@ __all__ = [
     "ReleaseRequest",
     "Resolver",
     "Routes",
+    "Run",
     "SessionChanged",
     "Shard",
     "Taken",

@@ -1,9 +1,11 @@
 """The constructor that the blocking client and the asyncio client share."""
 
+import os
 from collections.abc import Iterable
 
+from . import _test_target
 from ._events import EventHook
-from ._health import ClientHealth, health_of
+from ._health import ClientHealth, health_of, readiness_of
 from ._runtime import Core
 from ._settings import ClusterSettings, FilePath, LoginSettings, TlsSettings, make_settings, split_endpoints
 from ._settings_file import choose_cluster
@@ -67,7 +69,8 @@ class BaseClient:
         login = LoginSettings(user, password, password_file, login_token, token_file)
         given = ClusterSettings(None if endpoints is None else split_endpoints(endpoints), tls, login, lineage)
         cluster = choose_cluster(given, config_file, context)
-        self._core = Core(make_settings(cluster, timeout, session_timeout, on_event, discover=discover))
+        settings = make_settings(cluster, timeout, session_timeout, on_event, discover=discover)
+        self._core = Core(settings, is_from_environment=not config_file and _test_target.is_from_environment(given))
 
     def __repr__(self) -> str:
         endpoints = ",".join(endpoint.url for endpoint in self._core.settings.endpoints)
@@ -75,9 +78,21 @@ class BaseClient:
 
     @property
     def closed(self) -> bool:
-        """Whether ``close`` was called."""
+        """True after ``close``, and at the end of ``shutdown``."""
         return self._core.is_closed
+
+    @property
+    def ready(self) -> bool:
+        """The answer to a readiness probe: true once all caches, resolvers and routes have content, until shutdown.
+
+        An outage does not change it, because all replicas would become unready at once. For alerts, use `health`.
+        """
+        return readiness_of(self._core)
 
     def health(self) -> ClientHealth:
         """Returns the session's state and each view's age. It never waits for the cluster, and needs no ``await``."""
         return health_of(self._core)
+
+    def _must_await_shutdown(self, exc_info: tuple[object, ...]) -> bool:
+        """The end of the client's block must not cut a shutdown short, unless the user has pressed Ctrl-C."""
+        return os.getpid() in self._core.shutdowns and KeyboardInterrupt not in exc_info

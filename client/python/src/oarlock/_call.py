@@ -27,7 +27,7 @@ from ._http import Connection
 from ._members import Choice, Generation
 from ._requests import CANCELLED, NO_API, Attempt
 from ._settings import Endpoint
-from ._wire import Json, encode, get_int
+from ._wire import Json, cluster_of, encode, get_int
 
 if TYPE_CHECKING:
     from ._transport import Transport
@@ -39,6 +39,10 @@ PAUSED_RETRY = 0.25
 FIRST_ATTEMPT = 1.0
 # Lets a call for which nobody waits stay with a busy member, instead of causing a failover.
 BACKGROUND_EXTRA_TIME = 4.0
+# Seconds for which a member waits for news in one long poll, at most.
+LONGEST_SERVER_WAIT = 5.0
+# The release level with the calls for queues, jobs, registrations, departures and leaders.
+_THIN_CLIENT_LEVEL = 6
 LIST_MEMBERS = "Cluster/ListMembers"
 SESSION_STREAMS = ("Locks/FollowSession", "Pools/FollowMember")
 # The size for which a write's attempt gets another second. A write that is cut off would have an unknown outcome.
@@ -77,6 +81,10 @@ class Call:
         self.outlasts_pause = False
         # Whether reads take the member's own state, which needs no majority.
         self.is_stale = False
+        # Seconds for which the member may wait before it answers. Such an attempt ends at once when it is cancelled.
+        self.server_wait = 0.0
+        # The member for the first attempt, if it is not the one in use.
+        self.first_choice: Choice | None = None
         self._cancelled = cancelled
         # Each runs before each attempt, and raises if the request must not go to that generation of the cluster.
         self._checks: tuple[Callable[[Generation], None], ...] = ()
@@ -84,10 +92,22 @@ class Call:
         self._choice = transport.members.current
         self.generation = transport.generation
 
+    @property
+    def is_cancelled(self) -> bool:
+        return self.transport.closed.is_set or (self._cancelled is not None and self._cancelled.is_set)
+
+    def needs_fallback(self) -> bool:
+        """Returns whether a member may lack the calls of release 0.6. To try one could leave its outcome unknown."""
+        transport = self.transport
+        if transport.tracker.cluster_id not in transport.generation.levels:
+            self._ask_for_header()
+        return transport.generation.levels.get(transport.tracker.cluster_id, 0) < _THIN_CLIENT_LEVEL
+
     def renewed(self) -> "Call":
         """Returns the same call with its whole timeout."""
         call = Call(self.transport, self.timeout, self._cancelled)
         call.is_stale = self.is_stale
+        call.server_wait = self.server_wait
         call._checks = self._checks
         return call
 
@@ -203,7 +223,7 @@ class Call:
         generation = self.transport.generation
         clock = generation.log_clock
         if not clock.is_known:
-            self._ask_for_log_time()
+            self._ask_for_header()
         attempts = WriteAttempts()
 
         def send(attempt: Attempt) -> Json:
@@ -272,11 +292,13 @@ class Call:
 
         response = self._without_effect(LIST_MEMBERS, send, extra_time)
         self.generation.log_clock.set_first(get_int(response.get("header", {}), "log_time_ms"))
+        self._note_level(response)
         if self.generation is transport.generation:
             transport.learn_members(response)
         return response
 
-    def _ask_for_log_time(self) -> None:
+    def _ask_for_header(self) -> None:
+        """Learns the log time and the release level."""
         try:
             self.list_members()
         except Error as error:
@@ -284,8 +306,14 @@ class Call:
             if error.code != "PERMISSION_DENIED":
                 raise
 
+    def _note_level(self, response: Json) -> None:
+        if cluster := cluster_of(response):
+            levels = self.generation.levels
+            levels[cluster] = max(levels.get(cluster, 0), get_int(response["header"], "release_level"))
+
     def _succeeded(self, response: Json) -> Json:
         transport = self.transport
+        self._note_level(response)
         transport.members.succeeded(self._choice.endpoint)
         transport.last_failure = ""
         transport.unanswered_since = math.inf
@@ -322,7 +350,7 @@ class Call:
         self, send: Callable[[Attempt], _Result], may_continue: Callable[[Error], bool], extra_time: float = 0
     ) -> _Result:
         transport = self.transport
-        limit = FIRST_ATTEMPT + extra_time
+        limit = FIRST_ATTEMPT + extra_time + (BACKGROUND_EXTRA_TIME if self.server_wait else 0)
         logins = 0
         without_api: set[Endpoint] = set()
         failure: Error = NotProposed(f"the call could not be sent within {self.timeout:g} s", "TIMED_OUT")
@@ -369,7 +397,8 @@ class Call:
         """Waits until the member in use is known to belong to the client's cluster."""
         tracker = self.transport.tracker
         while True:
-            self._choice = self.transport.members.current
+            self._choice = self.first_choice or self.transport.members.current
+            self.first_choice = None
             link = tracker.link(self._choice, min(now() + limit, self.deadline))
             if not tracker.is_outdated(link):
                 break
@@ -377,7 +406,8 @@ class Call:
         self._choice = link.choice
         self.generation = link.generation
         tracker.report_member(link)
-        return Attempt(link.choice, token, min(now() + limit, self.deadline), self._cancelled, link.expected_cluster)
+        deadline = min(now() + limit, self.deadline) + self.server_wait
+        return Attempt(link.choice, token, deadline, self._cancelled, link.expected_cluster, self.server_wait)
 
     def _check(self, generation: Generation) -> None:
         for check in self._checks:
@@ -416,5 +446,4 @@ class Call:
         self.transport.backoff.wait_for_turn(self.deadline, lambda: self._has_time_for(0))
 
     def _has_time_for(self, seconds: float) -> bool:
-        is_cancelled = self.transport.closed.is_set or (self._cancelled is not None and self._cancelled.is_set)
-        return not is_cancelled and self.deadline - now() > seconds
+        return not self.is_cancelled and self.deadline - now() > seconds

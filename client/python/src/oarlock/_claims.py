@@ -18,7 +18,7 @@ import math
 from ._blocks import BlockTracker
 from ._call import Call
 from ._concurrency import Signal, logger, now, retry_pause, start_thread
-from ._errors import Error, NotHeld, NotProposed, Rejected, Taken, Unknown, closed_error, is_temporary
+from ._errors import Error, NotHeld, NotProposed, Rejected, Taken, Unknown, closed_error, is_temporary, shutdown_error
 from ._lock_queries import ReleaseRequestWatch
 from ._lock_specs import LockSpec
 from ._runtime import Runtime
@@ -244,8 +244,9 @@ class LockRequest:
 
     needs_session = True
 
-    def __init__(self, runtime: Runtime, spec: LockSpec, wait: float | None) -> None:
+    def __init__(self, runtime: Runtime, spec: LockSpec, wait: float | None, caller: object = None) -> None:
         self._runtime = runtime
+        self._caller = caller
         self.spec = spec
         self._wait = math.inf if wait is None else seconds("wait", wait)
         self._queue_deadline = now() + self._wait
@@ -266,7 +267,10 @@ class LockRequest:
         self._warn_at: float | None = None
 
     def start(self) -> None:
-        self._runtime.attach(self)
+        if self._serves_running_work():
+            self._runtime.attach(self)
+        else:
+            self._runtime.attach_work(self)
         self._runtime.periodic_checks.add(self._check_owner)
         self._runtime.acquirers.submit(self._acquire)
 
@@ -276,11 +280,15 @@ class LockRequest:
             self.changed.clear()
             if self._error:
                 raise self._error._copy()
+            if self._runtime.stopping.is_set and not self._serves_running_work():
+                raise shutdown_error()
             claim = self._claim
             is_answered = claim is not None and claim.is_answered
             # The clock is read here, because the process may have been paused since the grant arrived.
             if claim and is_answered and claim.state is _State.HOLDING and claim.table.session.valid_for():
                 self._hold = HoldState(claim.table.session, Guard(self.spec.guard_kind, self.spec.name, claim.token))
+                if self._runtime.stopping.is_set:
+                    self._hold.stop.set()
                 return Grant(self, claim, self._hold)
             if claim and is_answered and claim.state is _State.WAITING and now() >= self._queue_deadline:
                 raise Taken(f"{self.spec.name!r} is still taken after {self._wait:g} s", "OBJECT", "TAKEN")
@@ -351,6 +359,16 @@ class LockRequest:
             self._error = self._error or error
             self.abandon()
             self.changed.set()
+
+    def _serves_running_work(self) -> bool:
+        """Work that a shutdown waits for may need another lock to finish."""
+        return self.spec.guard_kind == "lock" and self._caller is not None and self._runtime.is_working(self._caller)
+
+    def client_stopping(self, deadline: float) -> None:
+        if self._hold:
+            self._hold.stop.set()
+        elif not self._serves_running_work():
+            self.fail(shutdown_error())
 
     def client_closed(self) -> None:
         self.fail(closed_error())

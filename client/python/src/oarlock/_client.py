@@ -8,21 +8,23 @@ from . import _kv, _lock_queries, _lock_specs, _pool_setup
 from ._claims import LockRequest
 from ._ephemeral import EphemeralKey
 from ._errors import Cancelled, Error
+from ._fallback.leaders import AnyLevelLeaderStream
 from ._handles import Ephemeral, Membership, Observation, Registration, Resolver, Routes
-from ._holds import CANCEL_INTERVAL, Lock, Shard, ThreadRunner, check_blocking
-from ._instance_key import InstanceKey
+from ._holds import CANCEL_INTERVAL, Lock, Run, Shard, ThreadRunner, check_blocking
+from ._jobs import JobRun, run_settings
 from ._key_calls import KeyCalls
-from ._leading import Term
+from ._leading import Candidate
 from ._lock_queries import LockInfo
 from ._lock_specs import LockSpec
 from ._pool import PoolMember
 from ._pool_setup import PoolPolicy, shard_names
-from ._registry import Health, Instance, encode_instance, instance_key, parse_health
+from ._registration import prepare_registration
+from ._registry import Health, Instance, parse_health
 from ._settings import FilePath
+from ._shutdown import SHUTDOWN_TIMEOUT, begin_shutdown
 from ._types import Leader
 from ._views import ResolverView, RoutesView
-from ._watch import LeaderStream
-from ._wire import Data, seconds
+from ._wire import Data, flag, seconds
 
 
 class Client(KeyCalls):
@@ -49,10 +51,33 @@ class Client(KeyCalls):
         return self
 
     def __exit__(self, *exc_info: object) -> None:
-        self.close()
+        if self._must_await_shutdown(exc_info):
+            self.shutdown()
+        else:
+            self.close()
+
+    def shutdown(self, timeout: float = SHUTDOWN_TIMEOUT) -> bool:
+        """Lets running work finish, and then closes the client. Call it on SIGTERM.
+
+        The client becomes unready, sets its registrations to ``draining``, hands its shards over, and sets ``stop`` of
+        all that it holds. New locks, leads and items raise `Closed`, except locks that running work needs. All other
+        calls work until everything is released.
+
+        In a signal handler or inside running work, the call returns at once. The shutdown goes on in the background,
+        and the client's ``with`` block and the program's exit wait for it.
+
+        Args:
+            timeout: The longest wait. Then all that is held counts as lost, and the session is left to expire.
+
+        Returns:
+            Whether all work has ended.
+        """
+        outcome = begin_shutdown(self._core, timeout, threading.get_ident())
+        outcome.wait()
+        return outcome.result()
 
     def close(self, timeout: float | None = None) -> None:
-        """Gives up all locks, shards and ephemeral keys. Waiting calls and later ones raise `Closed`.
+        """Gives up all locks, shards and ephemeral keys. Calls raise `Closed`, so prefer `shutdown` if work is running.
 
         Locks, leads and shards count as lost at once, but others get them only when their ``with`` blocks and
         functions have ended. If one of those calls `close`, it returns at once, and finishes in the background.
@@ -62,8 +87,8 @@ class Client(KeyCalls):
                 left to expire. Telling the cluster may take one more second.
         """
         limit = None if timeout is None else seconds("timeout", timeout)
-        if shutdown := self._core.close():
-            shutdown.run(limit, threading.get_ident())
+        if closer := self._core.close():
+            closer.run(limit, threading.get_ident())
 
     def lock(
         self,
@@ -160,26 +185,76 @@ class Client(KeyCalls):
         preempt: bool = False,
         lock_delay: float = 0,
     ) -> None:
-        """Campaigns, and calls ``function`` with the lead. After a loss, it releases the lead and campaigns again.
+        """Campaigns, and calls ``function`` with the lead. `campaign` describes the other arguments.
 
-        The call returns when the client is closed, or when ``function`` returns without a loss, which resigns. It
-        passes exceptions on, except this package's after a loss. `campaign` describes the other arguments.
+        After a loss or an error of Oarlock, the client resigns, logs, and campaigns again, after a pause that grows
+        from 0.5 to 30 s. The call returns at shutdown, or when ``function`` returns without a loss, which resigns. It
+        raises the program's own exceptions, and the error for an invalid argument; `health` then reports that.
 
         Args:
-            function: Runs in the caller's thread, and must end soon after ``lead.lost`` is set.
+            function: Runs in the caller's thread, and must end soon after ``lead.stop`` is set.
         """
         check_blocking(function)
         spec = _lock_specs.election(name, value, priority, lock_delay, preempt=preempt)
-        while not self.closed:
-            with Term(self._core) as term, self._acquire(spec, None, None) as lead:
-                term.grant = lead._grant
+        if self.closed:
+            return
+        candidate = Candidate(self._core, spec.name)
+        while not candidate.stopping.wait(candidate.pause):
+            with candidate, self._acquire(spec, None, None) as lead:
+                candidate.elected(lead._grant)
                 try:
                     function(lead)
                 except (Error, ExceptionGroup):
-                    term.check(self._core.call())
+                    candidate.check(self._core.call())
                     raise
-                term.check(self._core.call())
+                candidate.check(self._core.call())
                 return
+
+    def once(
+        self,
+        name: str,
+        slot: str,
+        function: Callable[[Run], object],
+        *,
+        attempts: int | None = None,
+        keep: float | None = None,
+        expect_every: float | None = None,
+        wait: float | None = None,
+    ) -> bool:
+        """Calls ``function`` in only one of the replicas that make this call. Returns False if another has done it.
+
+        The run is shared with ``oarlock once NAME/SLOT``. It is done when ``function`` returns, even after ``run.stop``
+        is set, so raise an exception if you end early. After an exception or a crash, the next caller tries again.
+
+        Args:
+            slot: The scheduled time, such as ``"2027-01-04"``. It must be equal in all replicas.
+            attempts: The most attempts of all replicas together. By default there is no limit.
+            keep: The time for which the run is remembered; by default 90 days. It may be ``math.inf``.
+            expect_every: ``oarlock doctor`` reports the job if no run succeeds for this long.
+            wait: The longest wait for another replica's attempt. None waits indefinitely, also through outages.
+
+        Raises:
+            Exhausted: No attempt is left.
+            Taken: Another replica is still running the function after ``wait``.
+            NotHeld: The run's lock was lost, so another replica may repeat the run.
+        """
+        check_blocking(function)
+        job = JobRun(self._core.runtime(), name, slot, run_settings(attempts, keep, expect_every), wait)
+        job.look(self._core.call())
+        while not job.is_decided:
+            with job, self._acquire(job.lock_spec, wait, None) as lock:
+                job.begin(self._core.call(), lock._state)
+                if not job.attempt:
+                    break
+                try:
+                    function(Run(lock._state, job.attempt))
+                except BaseException as error:
+                    job.failed(lock._state, error)
+                    raise
+                # After a loss, the function may have returned before its work was done.
+                lock.check()
+                job.succeeded(self._core.call(), lock._state)
+        return job.attempt > 0
 
     def describe_lock(self, name: Data, *, limit: int = 100, timeout: float | None = None) -> LockInfo:
         """Returns the holders of a lock, semaphore or election, and up to ``limit`` waiters with their positions."""
@@ -202,7 +277,7 @@ class Client(KeyCalls):
 
     def observe(self, name: Data) -> Observation:
         """Returns an iterator over the current leader of an election and each later one. None stands for a vacancy."""
-        return Observation(LeaderStream(self._core.transport, name))
+        return Observation(AnyLevelLeaderStream(self._core.transport, name))
 
     def create_pool(
         self,
@@ -241,6 +316,7 @@ class Client(KeyCalls):
         prepare: Callable[[str], object] | None = None,
         address: str = "",
         zone: str = "",
+        wait_for_cluster: bool = False,
     ) -> Membership:
         """Joins a pool, and calls ``work`` in a thread of its own for each shard that this instance owns.
 
@@ -254,9 +330,11 @@ class Client(KeyCalls):
             prepare: Called with the name of a shard before the shard moves here, for example to warm a cache.
             address: The address that `routes` reports for this instance.
             zone: The failure domain.
+            wait_for_cluster: Wait through an outage at the start, instead of raising after the client's timeout.
         """
-        runtime = self._core.runtime()
-        return Membership(PoolMember(runtime, pool, instance, address, zone, ThreadRunner(work, prepare)))
+        member = PoolMember(self._core, pool, instance, address, zone, ThreadRunner(work, prepare))
+        member.waits_for_cluster = flag("wait_for_cluster", wait_for_cluster)
+        return Membership(member)
 
     def routes(self, pool: Data) -> Routes:
         """Reads the owners of a pool's shards into a table that follows the cluster."""
@@ -289,20 +367,22 @@ class Client(KeyCalls):
         record = Instance(
             instance, address, port, zone, weight, names, dict(metadata or {}), dict(ports or {}), parse_health(health)
         )
-        key = InstanceKey(self._core.runtime(), instance_key(service, instance), encode_instance(record))
-        return Registration(key, record)
+        return Registration(prepare_registration(self._core.runtime(), self._core.call(), service, record), record)
 
-    def resolve(self, service: str, *, saved_file: FilePath | None = None) -> Resolver:
+    def resolve(self, service: str, *, saved_file: FilePath | None = None, keep_expired: bool = False) -> Resolver:
         """Reads the instances of a service into a list that follows the cluster. An unknown service has none.
 
         Args:
             saved_file: A file in which the client keeps the instances. If it exists, the call waits only a second for
                 the cluster, and then begins with its content; see `Resolver.age`. Each service needs its own.
+                Expiry never empties the file.
+            keep_expired: If the last usable instances expire, keep them until another registers. They may only be cut
+                off from Oarlock. Draining and deregistration still remove instances.
         """
-        return Resolver(ResolverView(self._core, service, saved_file))
+        return Resolver(ResolverView(self._core, service, saved_file, keep_expired=keep_expired))
 
     def _acquire(self, spec: LockSpec, wait: float | None, cancel: threading.Event | None) -> Lock:
-        request = LockRequest(self._core.runtime(), spec, wait)
+        request = LockRequest(self._core.runtime(), spec, wait, threading.get_ident())
         try:
             request.start()
             while True:

@@ -6,12 +6,14 @@ patch them after this package was imported, and a forked process inherits nothin
 
 import collections
 import contextlib
+import inspect
 import logging
 import math
 import random
 import threading
 import time
 from collections.abc import Callable, Sequence
+from types import FrameType
 from typing import Generic, TypeVar
 
 from ._errors import Error
@@ -52,10 +54,23 @@ def raise_if_interrupt(error: OSError) -> None:
     while entry and entry.tb_next:
         caller = entry.tb_frame
         entry = entry.tb_next
-        # A handler is recognized by its argument, the frame that it has interrupted.
-        for value in list(entry.tb_frame.f_locals.values()):
-            if value is caller or (type(value) is tuple and any(item is caller for item in value)):
-                raise error
+        if _is_signal_handler(entry.tb_frame, caller):
+            raise error
+
+
+def is_in_signal_handler() -> bool:
+    frame = inspect.currentframe()
+    while frame and frame.f_back:
+        if _is_signal_handler(frame, frame.f_back):
+            return True
+        frame = frame.f_back
+    return False
+
+
+def _is_signal_handler(frame: FrameType, caller: FrameType) -> bool:
+    """Recognizes a handler by its argument, the frame that it has interrupted."""
+    values = list(frame.f_locals.values())
+    return any(value is caller or (type(value) is tuple and any(item is caller for item in value)) for value in values)
 
 
 class RetryLog:

@@ -135,6 +135,26 @@ class ConnectionPool:
             self._idle.append((choice, connection, now()))
         choice.ended.subscribe(self._discard_ended)
 
+    def keep(self, choice: Choice, connection: Connection) -> None:
+        """Keeps a connection that has just worked, even after its choice has ended. It replaces those of others."""
+        with self._mutex:
+            for entry in [entry for entry in self._idle if entry[0] is not choice]:
+                self._idle.remove(entry)
+                self.discard(entry[1])
+            if connection.is_reusable() and len(self._idle) < _IDLE_MAX:
+                self._idle.append((choice, connection, now()))
+            else:
+                self.discard(connection)
+
+    def kept_choice(self) -> Choice | None:
+        """Returns the choice whose connection is idle and open, if there is one."""
+        with self._mutex:
+            if not self._idle or now() - self._idle[-1][2] > _IDLE_TIMEOUT:
+                return None
+            choice, connection, _ = self._idle[-1]
+            with connection:
+                return choice if connection.is_quiet() else None
+
     def discard(self, connection: Connection) -> None:
         connection.close()
         self._all.discard(connection)

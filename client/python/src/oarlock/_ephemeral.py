@@ -87,6 +87,12 @@ class EphemeralKey:
             self._stop(self._end or closed_error("ephemeral key"))
         return self._finished
 
+    def superseded(self) -> None:
+        self._stop(self._taken_over())
+
+    def client_stopping(self, deadline: float) -> None:
+        """Keeps the key until the session is closed."""
+
     def client_closed(self) -> None:
         self._must_delete = False
         self._stop(closed_error())
@@ -237,7 +243,7 @@ class EphemeralKey:
             self._owners = {session.id}
             self._value = value
             if self._previous and self._end is None:
-                self._previous._stop(self._taken_over())
+                self._previous.superseded()
                 self._previous._finish()
                 self._previous = None
             for waiter in self._end_attempt():

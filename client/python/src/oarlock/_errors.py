@@ -56,6 +56,10 @@ class Taken(Rejected):
     """A lock was not granted within ``wait``."""
 
 
+class Exhausted(Rejected):
+    """No attempt of a run of `Client.once` has succeeded, and none is left."""
+
+
 class Compacted(Rejected):
     """The requested revision is no longer in the history, or the cluster was restored or replaced."""
 
@@ -74,7 +78,7 @@ class Invalid(Error, ValueError):
 
 
 class Closed(Invalid):
-    """The client, or the object that was used, is closed. Nothing happened."""
+    """The client, or the object that was used, is closed or shutting down. Nothing happened."""
 
 
 class Cancelled(Error):
@@ -117,6 +121,14 @@ def is_temporary(error: Error) -> bool:
     return isinstance(error, Unknown) or (isinstance(error, NotProposed) and error.code != "NO_SPACE")
 
 
+def is_mistake(error: BaseException) -> bool:
+    """Returns whether only a change of the program helps. An operator can repair a login, a permission or a proxy."""
+    if isinstance(error, Rejected):
+        return error.reason == "BAD_REQUEST" or error.code in ("INVALID_ARGUMENT", "TOO_LARGE")
+    codes = ("", "INVALID_ARGUMENT", "TOO_LARGE")
+    return isinstance(error, Invalid) and error.code in codes and not error._awaits_new_file
+
+
 def is_paused(error: Error) -> bool:
     """Returns whether the pause after a failover or a recovery is the reason. Every member would refuse the request."""
     if error.code != "UNAVAILABLE":
@@ -131,6 +143,10 @@ def needs_login(error: Error) -> bool:
 
 def closed_error(what: str = "client") -> Closed:
     return Closed(f"the {what} is closed")
+
+
+def shutdown_error() -> Closed:
+    return Closed("the client is shutting down")
 
 
 def from_details(details: dict[str, Any]) -> Error:

@@ -6,10 +6,10 @@ from typing import Any, Generic, Self, TypeVar
 
 from ._concurrency import Outcome, now
 from ._ephemeral import EphemeralKey
-from ._instance_key import InstanceKey
 from ._leases import BaseLease
 from ._pool import DRAIN_TIMEOUT, PoolMember
 from ._readers import CacheReader, Reader, ResolverReader, RoutesReader
+from ._registration import RegisteredKey
 from ._registry import Health, Instance, encode_instance, parse_health
 from ._stream import Stream
 from ._types import Event, Leader
@@ -141,7 +141,7 @@ class Membership(_Closing):
 
 
 class _OwnedKey(_Closing):
-    def __init__(self, key: EphemeralKey) -> None:
+    def __init__(self, key: EphemeralKey | RegisteredKey) -> None:
         self._key = key
         _wait_for_start(key.start, key.close)
 
@@ -174,7 +174,7 @@ class Ephemeral(_OwnedKey):
 class Registration(_OwnedKey):
     """A registered instance of a service. Leaving its ``with`` block deregisters it."""
 
-    def __init__(self, key: InstanceKey, instance: Instance) -> None:
+    def __init__(self, key: RegisteredKey, instance: Instance) -> None:
         super().__init__(key)
         self._instance_key = key
         self._instance = instance

@@ -69,12 +69,23 @@ class Hold(BaseHold):
     def __init__(self, state: HoldState) -> None:
         super().__init__(state)
         self._lost = self._event_for(state.lost)
+        self._stop = self._event_for(state.stop)
 
     @property
     def lost(self) -> threading.Event:
         """An event that is set as soon as it is lost, may be lost, or is released."""
         self._state.valid_for()
         return self._lost
+
+    @property
+    def stop(self) -> threading.Event:
+        """An event that is set when work should end: at shutdown, at a loss, or when a shard must move.
+
+        Unless `lost` is set too, the work may still write first.
+        """
+        if self.cause:
+            self._state.stop.set()
+        return self._stop
 
     def _event_for(self, signal: Signal) -> threading.Event:
         event = threading.Event()
@@ -161,23 +172,25 @@ def _leave_block(grant: Grant, exc_type: type[BaseException] | None, *exc_info: 
         raise loss
 
 
+class Run(Hold):
+    """A run of `Client.once`. It holds the run's lock, and is a guard for writes.
+
+    Attributes:
+        attempt: The number of this attempt, from 1.
+    """
+
+    def __init__(self, state: HoldState, attempt: int) -> None:
+        super().__init__(state)
+        self.attempt = attempt
+
+
 class Shard(Hold):
     """A shard that this member of a pool owns. It is held until ``work`` returns."""
-
-    def __init__(self, state: HoldState, stop: Signal) -> None:
-        super().__init__(state)
-        self._stop = self._event_for(stop)
 
     @property
     def pool(self) -> str:
         """The name of the pool."""
         return self.guard.pool
-
-    @property
-    def stop(self) -> threading.Event:
-        """An event that is set when ``work`` must return. Unless `lost` is set too, it may still write first."""
-        self._state.valid_for()
-        return self._stop
 
 
 def check_blocking(function: object) -> None:
@@ -221,7 +234,7 @@ class ThreadRunner:
 
     def _call(self, job: Job) -> None:
         if job.hold is not None:
-            self._work(Shard(job.hold, job.stop))
+            self._work(Shard(job.hold))
         elif self._prepare is not None:
             self._prepare(job.shard)
             job.is_prepared = True

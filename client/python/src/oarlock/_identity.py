@@ -13,7 +13,7 @@ from ._concurrency import Outcome, RetryLog, Signal, logger, now, start_thread
 from ._errors import WRONG_CLUSTER, Error, NotProposed, Unknown, is_temporary, needs_login
 from ._events import ClusterChanged, MemberChanged
 from ._members import Choice, Generation, Link
-from ._requests import SITES_STATUS, Attempt
+from ._requests import IDENTIFY, SITES_STATUS, Attempt
 from ._settings import Endpoint
 from ._wire import Json, cluster_of, get_int, revision_of
 
@@ -60,6 +60,12 @@ class ClusterTracker:
         self._next_survey = -math.inf
         self._is_watching = False
         self._reported: Endpoint | None = None
+
+    @property
+    def cluster_id(self) -> int:
+        """The id of the client's cluster; 0 until it is known."""
+        own = self._binding.own
+        return own.cluster_id if own else 0
 
     def link(self, choice: Choice, deadline: float) -> Link:
         """Returns the link of a choice, or of the member to which its answer has led. Callers share one request."""
@@ -265,7 +271,7 @@ class ClusterTracker:
     def _identify(self, choice: Choice, deadline: float) -> ClusterIdentity:
         """Asks a member without credentials, because it may be a stranger's."""
         attempt = Attempt(choice, "", deadline)
-        for method, parse in (("Identity/Identify", _parse_identity), (SITES_STATUS, _parse_sites)):
+        for method, parse in ((IDENTIFY, _parse_identity), (SITES_STATUS, _parse_sites)):
             try:
                 return parse(self._transport.exchange(attempt, method, {}))
             except Unknown as error:

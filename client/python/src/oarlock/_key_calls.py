@@ -8,7 +8,7 @@ from ._handles import Cache, Lease, Watch
 from ._kv import WriteOptions
 from ._leases import LeaseState
 from ._queue import Queue
-from ._queue_keys import QueueKeys
+from ._queue_calls import QueueSettings
 from ._txn import Compare, Operation, TxnResult
 from ._types import CasResult, GuardLike, Record, Records
 from ._views import CacheView
@@ -160,4 +160,4 @@ class KeyCalls(BaseClient):
         Args:
             attempts: How often this client's workers try an item before they set it aside as dead.
         """
-        return Queue(self._core, QueueKeys(path, attempts))
+        return Queue(self._core, QueueSettings(path, attempts))

@@ -196,30 +196,23 @@ def _not_covered(revision: int, reason: str) -> Unknown:
 
 
 def leader(call: Call, name: Data) -> Leader | None:
-    return _describe_election(call, name)[0]
+    return describe_election(call, name)[0]
 
 
-def leader_with_revision(call: Call, name: Data) -> tuple[Leader | None, int]:
-    while True:
-        found, revision = _describe_election(call, name)
-        if revision:
-            return found, revision
-        # The refusal for an election without candidates has no revision, but a list has one.
-        listing = call.read("Locks/List", {"prefix": encode(name), "limit": "1"})
-        if all(get_bytes(entry, "name") != to_bytes(name) for entry in listing.get("listed", {}).get("objects", [])):
-            return None, revision_of(listing)
+def describe_election(call: Call, name: Data) -> tuple[Leader | None, int]:
+    found, revision = holders(call, name)
+    if not found:
+        return None, revision
+    guard = Guard("election", to_name(name), get_int(found[0]["state"]["holding"], "token"))
+    return Leader(get_bytes(found[0], "metadata"), guard), revision
 
 
-def _describe_election(call: Call, name: Data) -> tuple[Leader | None, int]:
-    """Returns the leader, and the revision that was read. The revision is 0 if the election does not exist."""
+def holders(call: Call, name: Data) -> tuple[list[Json], int]:
+    """Returns the holders of a lock or an election, and the revision that was read; 0 if it does not exist."""
     try:
         response = call.read("Locks/Describe", {"name": encode(name)})
     except Error as error:
         if error.reason == "NOBODY_HOLDS":
-            return None, 0
+            return [], 0
         raise
-    holders = response.get("described", {}).get("holders")
-    if not holders:
-        return None, revision_of(response)
-    guard = Guard("election", to_name(name), get_int(holders[0]["state"]["holding"], "token"))
-    return Leader(get_bytes(holders[0], "metadata"), guard), revision_of(response)
+    return response.get("described", {}).get("holders", []), revision_of(response)

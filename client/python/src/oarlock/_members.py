@@ -22,6 +22,8 @@ class Generation:
     # The number of replacements before it. Generations with the same number have the same data.
     replacements: int
     log_clock: LogClock
+    # The highest release level that each cluster has shown, by its id. A failover may lead to a site that is behind.
+    levels: dict[int, int] = field(default_factory=dict)
 
 
 @dataclass(eq=False, slots=True)
@@ -33,6 +35,8 @@ class Choice:
     # Set when the member has shown that it belongs to the client's cluster. Until then, it gets no other request.
     link: "Link | None" = None
     linking: "Outcome[Link] | None" = None
+    # Keeps the connection that has answered `Identify` for the keep-alives.
+    is_for_keep_alives: bool = False
 
 
 @dataclass(frozen=True, eq=False, slots=True)

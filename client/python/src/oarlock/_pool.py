@@ -6,14 +6,26 @@ shard is released only after its work has returned.
 """
 
 import enum
+import math
 import os
 from collections.abc import Callable
 from typing import Protocol
 
-from ._call import Call
 from ._concurrency import Outcome, Signal, Workers, logger, now, retry_pause, start_thread
-from ._errors import Closed, Error, Fenced, Invalid, NotHeld, Rejected, Unknown, closed_error, is_temporary
-from ._runtime import Runtime
+from ._errors import (
+    Closed,
+    Error,
+    Fenced,
+    Invalid,
+    NotHeld,
+    Rejected,
+    Unknown,
+    closed_error,
+    is_temporary,
+    shutdown_error,
+)
+from ._fallback import pool as fallback
+from ._runtime import Core
 from ._session import ERROR_PAUSE, SESSION_NOT_FOUND, HoldState, Session
 from ._stream import SessionStream
 from ._types import Guard
@@ -64,6 +76,7 @@ class Job:
         self._returned = Signal()
         if hold:
             hold.lost.subscribe(self.stop.set)
+            self.stop.subscribe(hold.stop.set)
 
     def __str__(self) -> str:
         return f"{'work on' if self.hold else 'preparing for'} shard {self.shard!r} of {self._member.pool!r}"
@@ -119,10 +132,13 @@ class _MemberStream(SessionStream):
 class PoolMember:
     needs_session = True
 
-    def __init__(self, runtime: Runtime, pool: Data, instance: Data, address: str, zone: str, runner: Runner) -> None:
+    def __init__(self, core: Core, pool: Data, instance: Data, address: str, zone: str, runner: Runner) -> None:
         if not isinstance(address, str) or not isinstance(zone, str):
             raise TypeError("address and zone must be str")
-        self.runtime = runtime
+        self.runtime = core.runtime()
+        self._failures = core.failures
+        # Whether `start` waits through an outage.
+        self.waits_for_cluster = False
         self.pool = to_name(pool)
         self._instance = to_name(instance)
         self._names = {"pool": encode(pool), "instance": encode(instance)}
@@ -141,6 +157,8 @@ class PoolMember:
         self._slots_changed = Signal()
         # No job begins any more.
         self._stopped = Signal()
+        self._drain_deadline = math.inf
+        self._work_ended = Signal()
         self._follower_may_end = Signal()
         self._follower_ended = Signal()
         self._left = Signal()
@@ -155,7 +173,8 @@ class PoolMember:
             previous = runtime.pool_members.get((self.pool, self._instance))
             if previous and not previous._is_leaving:
                 raise Invalid(f"this client has already joined as {self}")
-            runtime.attach(self)
+            runtime.attach_work(self)
+            self._failures.pop(str(self), None)
             start_thread("pool", lambda: self._run(previous))
             runtime.pool_members[self.pool, self._instance] = self
             runtime.periodic_checks.add(self._check_runner)
@@ -168,15 +187,26 @@ class PoolMember:
             # Until the thread runs, each call starts one, because an interrupt may have prevented that.
             if not self._has_leaver and not self.runtime.closed.is_set:
                 self._is_leaving = True
+                self._drain_deadline = min(self._drain_deadline, now() + drain)
                 try:
-                    start_thread("pool-leave", lambda: self._leave(now() + drain))
+                    start_thread("pool-leave", self._leave)
                 except RuntimeError:
                     # The interpreter is exiting. The instance leaves with its session.
                     self._stop()
+                    self._work_ended.set()
                     return self._left, 0
         return self._left, 0 if self._runner.is_inside_job() else drain + 2 * self.runtime.settings.timeout
 
+    def client_stopping(self, deadline: float) -> None:
+        self._started.finish(shutdown_error())
+        self.runtime.running_work[self._work_ended] = self
+        self.runtime.cleanups.add(self._left)
+        # The other half of the time is for the work on shards that have not moved by then.
+        self._drain_deadline = min(self._drain_deadline, (now() + deadline) / 2)
+        self.leave(math.inf)
+
     def client_closed(self) -> None:
+        self._work_ended.set()
         self._is_leaving = True
         self.is_member = False
         self._stop()
@@ -217,9 +247,10 @@ class PoolMember:
             self._follower_ended.set()
 
     def _failed(self, error: Error) -> None:
+        may_pass = self.waits_for_cluster and (is_temporary(error) or error._awaits_new_file)
         if error.reason == "INSTANCE_IN_USE":
             self._started.finish(None)
-        elif error.code != SESSION_NOT_FOUND and not self._started.is_set:
+        elif error.code != SESSION_NOT_FOUND and not may_pass and not self._started.is_set:
             self.leave(0)
             self._started.finish(error)
 
@@ -341,6 +372,7 @@ class PoolMember:
                 self._runner.start(job)
             except RuntimeError as error:
                 logger.error("%s cannot begin, so the instance leaves the pool: %s", job, error)
+                self._failures[str(self)] = f"{self} has left, because {job} could not begin: {error}"
                 with self.runtime.mutex:
                     self._stop()
                 job.returned()
@@ -391,6 +423,7 @@ class PoolMember:
             return
         if self._session and not self._is_leaving:
             self._session.warn("%s leaves, because its event loop is closed", self)
+            self._failures[str(self)] = f"{self} has left, because its event loop is closed"
         self._stop()
         for job in [slot.job for slot in self._slots.values() if slot.job]:
             job.returned()
@@ -404,14 +437,14 @@ class PoolMember:
                 slot.job.stop.set()
         self._slots_changed.set()
 
-    def _leave(self, drain_deadline: float) -> None:
+    def _leave(self) -> None:
         runtime = self.runtime
         with runtime.mutex:
             if self._has_leaver:
                 return
             self._has_leaver = True
         try:
-            self._drain(drain_deadline)
+            self._drain()
         except Error as error:
             logger.debug("%s leaves without draining: %s", self, error)
         with runtime.mutex:
@@ -419,6 +452,7 @@ class PoolMember:
         # The stream stays open until here, so that work which is finishing still learns of a loss.
         while self._has_slot(lambda slot: slot.job is not None) and not runtime.closed.is_set:
             self._slots_changed.wait(ERROR_PAUSE)
+        self._work_ended.set()
         self._follower_may_end.set()
         # A `Join` without an outcome could otherwise arrive after `Leave`.
         if self._has_follower:
@@ -440,27 +474,33 @@ class PoolMember:
             self._starter.close()
         self._left.set()
 
-    def _drain(self, deadline: float) -> None:
+    def _drain(self) -> None:
+        """Lets the cluster move the shards. The stream reports each move, so the request need not wait."""
         session = self._session
-        # The request names no session, so it would drain another process that has the instance's name.
-        if session is None or not self.is_member or deadline <= now():
-            return
-        limit = min(deadline - now(), self.runtime.settings.timeout)
-        session.call(limit, session.ended).write("Pools/SetMemberState", {**self._names, "state": "DRAINING"})
+        # Without a valid session, the work has stopped already.
+        with self.runtime.mutex:
+            if session is None or not self.is_member or not session.valid_for():
+                return
+        has_asked = False
         next_look = 0.0
-        while self._has_slot(lambda slot: slot.role is _Role.OWNER) and now() < deadline and not self._stopped.is_set:
+        while (left := self._drain_deadline - now()) > 0 and not self._stopped.is_set:
             if now() >= next_look:
-                if not self._has_successor(session.call(limit, session.ended)):
+                call = session.call(min(left, self.runtime.settings.timeout), session.ended)
+                if call.needs_fallback():
+                    if not has_asked:
+                        fallback.begin_drain(call, self._names)
+                    is_finished = not fallback.has_successor(call, self._names)
+                else:
+                    is_finished = bool(call.write("Pools/Depart", self._identity(session)).get("finished"))
+                if is_finished:
                     return
+                has_asked = True
                 next_look = now() + ERROR_PAUSE
-            self._slots_changed.wait(min(next_look, deadline) - now())
+            if not self._has_slot(lambda slot: slot.role is _Role.OWNER):
+                return
+            self._slots_changed.wait(min(next_look, self._drain_deadline) - now())
 
     def _has_slot(self, condition: Callable[[_Slot], bool]) -> bool:
         with self.runtime.mutex:
             self._slots_changed.clear()
             return any(map(condition, self._slots.values()))
-
-    def _has_successor(self, call: Call) -> bool:
-        members = call.read("Pools/Describe", {"pool": encode(self.pool)}).get("described", {}).get("members", [])
-        others = (member for member in members if get_name(member, "instance") != self._instance)
-        return any(get_int(member, "session") and member.get("state", "ACTIVE") == "ACTIVE" for member in others)

@@ -8,26 +8,35 @@ from collections.abc import Iterable
 from typing import Self
 
 from ._blocks import BlockTracker, tracked_exit
+from ._call import Call
 from ._concurrency import logger
 from ._errors import Cancelled, Error
+from ._fallback.queue import QueueKeys
 from ._holds import CANCEL_INTERVAL, BaseHold, Hold
 from ._kv import WriteOptions
+from ._queue_calls import QueueSettings, QueueStats, put_item, queue_stats
 from ._queue_claims import ItemRequest
-from ._queue_keys import QueueKeys, QueueStats
 from ._runtime import Core
 from ._session import HoldState
 from ._txn import Operation
 from ._types import GuardLike
-from ._wire import Data
+from ._wire import Data, integer, milliseconds, to_bytes
 
 
 class BaseQueue:
-    def __init__(self, core: Core, keys: QueueKeys) -> None:
+    def __init__(self, core: Core, settings: QueueSettings) -> None:
         self._core = core
-        self._keys = keys
+        self._settings = settings
 
     def __repr__(self) -> str:
-        return f"<{type(self).__module__}.Queue {self._keys.path!r}>"
+        return f"<{type(self).__module__}.Queue {self._settings.path!r}>"
+
+    def _put(self, call: Call, payload: Data, priority: int, delay: float, options: WriteOptions) -> str:
+        content = to_bytes(payload, "payload")
+        fields = {"priority": integer("priority", priority, 0, 255), "delay_ms": milliseconds("delay", delay)}
+        if self._settings.needs_fallback(call):
+            return QueueKeys(self._settings).put(call, content, priority, int(fields["delay_ms"]), options)
+        return put_item(call, self._settings, content, fields, options)
 
 
 class BaseQueueItem(BaseHold):
@@ -137,7 +146,7 @@ class Queue(BaseQueue):
             send(item.text)
 
     One worker at a time has an item. If it dies, another one gets the item, so work may begin more than once; write
-    results with `QueueItem.complete`, or with the item as their guard. Delays use the clocks of the processes.
+    results with `QueueItem.complete`, or with the item as their guard. Delays use the clocks of the members.
     """
 
     def put(
@@ -158,7 +167,7 @@ class Queue(BaseQueue):
             delay: The time before the item can be claimed. It gets another id then.
         """
         options = WriteOptions(guard, covered, idempotency_key)
-        return self._keys.put(self._core.call(timeout), payload, priority, delay, options)
+        return self._put(self._core.call(timeout), payload, priority, delay, options)
 
     def claim(self, *, worker: str | None = None, cancel: threading.Event | None = None) -> QueueItem:
         """Waits for an item, also through outages, and claims it.
@@ -175,7 +184,7 @@ class Queue(BaseQueue):
         self, *, wait: float = 0, worker: str | None = None, cancel: threading.Event | None = None
     ) -> QueueItem | None:
         """Like `claim`, but returns None if no item is free after ``wait``."""
-        request = ItemRequest(self._core.runtime(), self._keys, worker, wait)
+        request = ItemRequest(self._core.runtime(), self._settings, worker, wait)
         try:
             request.start()
             while not (hold := request.poll()):
@@ -183,7 +192,7 @@ class Queue(BaseQueue):
                     request.abandon()
                     return None
                 if cancel is not None and cancel.is_set():
-                    raise Cancelled(f"the wait for an item of {self._keys.path!r} was cancelled")
+                    raise Cancelled(f"the wait for an item of {self._settings.path!r} was cancelled")
                 request.changed.wait(min(request.time_to_next_poll(), CANCEL_INTERVAL if cancel else math.inf))
             return QueueItem(hold, request)
         except BaseException:
@@ -193,4 +202,4 @@ class Queue(BaseQueue):
 
     def stats(self, *, timeout: float | None = None) -> QueueStats:
         """Returns the numbers of items, at one revision."""
-        return self._keys.stats(self._core.call(timeout))
+        return queue_stats(self._core.call(timeout), self._settings)

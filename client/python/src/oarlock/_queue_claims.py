@@ -4,38 +4,31 @@ A thread of the request claims an item, and stays until the request is over. The
 program has finished it. So no interrupt or cancellation of the caller leaves an item claimed.
 """
 
-import contextlib
 import hashlib
 import json
 import os
 import socket
 import weakref
 from collections.abc import Iterable
-from typing import NamedTuple
 
 from . import _kv
 from ._blocks import BlockTracker
 from ._call import Call
-from ._concurrency import Signal, now, random_between, retry_pause, start_thread
-from ._errors import Compacted, Error, Fenced, Invalid, NotProposed, Rejected, closed_error, is_temporary
-from ._queue_keys import QueueKeys, SearchResult, unix_ms
+from ._concurrency import Signal, now, retry_pause, start_thread
+from ._errors import Error, Fenced, NotProposed, closed_error, is_temporary, shutdown_error
+from ._fallback.queue import KeyItemClaim
+from ._queue_calls import ClaimedItem, ItemClaim, QueueSettings, ServerItemClaim
 from ._runtime import Runtime
 from ._session import ERROR_PAUSE, SESSION_NOT_FOUND, HoldState, Session
 from ._txn import Operation, encode_operation
-from ._types import Guard, Record, encode_guard
-from ._watch import KeyStream
-from ._wire import Json, get_bytes, milliseconds, revision_of, seconds, to_name
+from ._wire import Json, milliseconds, seconds, to_bytes
 
-# After a collision, a worker takes one of this many items at random, so that the workers do not collide again.
-_CHOICES = 8
+_WORKER_BYTES_MAX = 1000
+_REASON_BYTES_MAX = 4096
 
 
-class ClaimedItem(NamedTuple):
-    id: str
-    payload: bytes
-    attempt: int
-    guard: Guard
-    session: Session
+def _shortened(name: str, text: str, limit: int) -> str:
+    return to_bytes(text, name)[:limit].decode(errors="ignore")
 
 
 class ItemRequest:
@@ -43,20 +36,22 @@ class ItemRequest:
 
     needs_session = True
 
-    def __init__(self, runtime: Runtime, keys: QueueKeys, worker: str | None, wait: float) -> None:
+    def __init__(self, runtime: Runtime, queue: QueueSettings, worker: str | None, wait: float) -> None:
         self._runtime = runtime
-        self._keys = keys
+        self._queue = queue
         self._deadline = now() + seconds("wait", wait)
         self._answer_deadline = now() + max(wait, runtime.settings.timeout)
-        # The value of the claim's key: a name for operators, and a part that is unique.
-        self._mark = f"{worker or f'{socket.gethostname()} pid {os.getpid()}'} {os.urandom(8).hex()}"
+        self._worker = _shortened(
+            "worker", f"{worker or f'{socket.gethostname()} pid {os.getpid()}'}", _WORKER_BYTES_MAX
+        )
+        # The value of the latest claim's key: the worker's name for operators, and a part that is unique.
+        self._mark = ""
         self.changed = Signal()
         self.is_empty = False
         self.item: ClaimedItem | None = None
         self._hold: HoldState | None = None
         self._error: Error | None = None
-        # The item that may be claimed because of this request, and the session of that claim.
-        self._claimed: tuple[str, Session] | None = None
+        self._claim: ItemClaim | None = None
         # Callers set this before they call `abandon`, which an interrupt may cut short.
         self.is_over = False
         self._over = Signal()
@@ -66,7 +61,7 @@ class ItemRequest:
         self.block: BlockTracker | None = None
 
     def start(self) -> None:
-        self._runtime.attach(self)
+        self._runtime.attach_work(self)
         self._runtime.periodic_checks.add(self._check_owner)
         start_thread("queue", self._run)
 
@@ -76,6 +71,8 @@ class ItemRequest:
             self.changed.clear()
             if self._error:
                 raise self._error._copy()
+            if self._runtime.stopping.is_set:
+                raise shutdown_error()
             if self.item and self.item.session.valid_for():
                 self._hold = HoldState(self.item.session, self.item.guard)
                 return self._hold
@@ -105,6 +102,13 @@ class ItemRequest:
             self._runtime.detach(self)
             self._runtime.periodic_checks.discard(self._check_owner)
 
+    def client_stopping(self, deadline: float) -> None:
+        if self._hold:
+            self._hold.stop.set()
+        else:
+            self.abandon()
+            self.changed.set()
+
     def client_closed(self) -> None:
         self._error = self._error or closed_error()
         self.changed.set()
@@ -113,42 +117,37 @@ class ItemRequest:
             self._over.set()
 
     def complete(self, call: Call, operations: Iterable[Operation]) -> None:
-        assert self.item
-        self._finish(call, [*map(encode_operation, operations), *self._keys.completion(self.item.id)])
+        self._finish(call, {"complete": {"ops": [*map(encode_operation, operations)]}})
 
     def fail(self, call: Call, reason: str, pause: float) -> bool:
-        assert self.item
-        pause_ms = int(milliseconds("pause", pause))
-        if self.item.attempt >= self._keys.attempts:
-            self.reject(call, reason)
-            return False
-        self._finish(call, self._keys.postponement(self.item.id, reason, pause_ms))
-        return True
+        fields = {"reason": _shortened("reason", reason, _REASON_BYTES_MAX), "pause_ms": milliseconds("pause", pause)}
+        return not self._finish(call, {"fail": {**fields, "attempts": self._queue.attempts}})
 
     def reject(self, call: Call, reason: str) -> None:
-        assert self.item
-        self._finish(call, self._keys.burial(self.item.id, self.item.payload, reason))
+        self._finish(call, {"reject": {"reason": _shortened("reason", reason, _REASON_BYTES_MAX)}})
 
-    def _finish(self, call: Call, operations: list[Json]) -> None:
-        assert self.item
+    def _finish(self, call: Call, how: Json) -> bool:
+        """Returns whether the item is dead."""
+        assert self.item and self._claim, "only a claimed item is finished"
         if self._runtime.is_abandoned:
             raise Fenced(f"the item {self.item.id} belongs to the parent of this forked process", "FENCED")
         # If the program repeats the call after `Unknown`, it gets the first outcome instead of `Fenced`.
-        key = hashlib.sha256(json.dumps([self._mark, operations]).encode()).digest()
+        key = hashlib.sha256(json.dumps([self._mark, how]).encode()).digest()
         try:
             _kv.fence_after_replacement(call, self._hold)
-            call.write("Kv/Txn", {"txn": {"then": operations}}, key, [encode_guard(self.item.guard)])
+            is_dead = self._claim.finish(call, how, key)
         except Fenced:
             self.abandon()
             raise
-        self._claimed = None
         self.abandon()
+        return is_dead
 
     def _check_owner(self) -> None:
         if self.is_over or (self.owner and self.owner() is None) or (self.block and self.block.has_ended()):
             self.abandon()
 
     def _run(self) -> None:
+        self._runtime.cleanups.add(self.ended)
         try:
             while not self._over.is_set and not self.is_empty:
                 try:
@@ -159,57 +158,30 @@ class ItemRequest:
                         self.changed.set()
                         break
                     self._over.wait(retry_pause())
-                finally:
-                    self._release()
         finally:
-            self._runtime.item_releases.pop(self._mark, None)
+            self._runtime.cleanups.discard(self.ended)
             self.ended.set()
 
     def _claim_or_wait(self, session: Session) -> None:
-        found = self._keys.search(session.call(cancelled=self._over))
-        if not found.free:
-            if now() < self._deadline:
-                self._wait_for_items(session, found)
-            if now() >= self._deadline:
+        kind = KeyItemClaim if self._queue.needs_fallback(session.call(cancelled=self._over)) else ServerItemClaim
+        self._mark = f"{self._worker} {os.urandom(8).hex()}"
+        claim = self._claim = kind(self._queue, session, self._mark)
+        self._runtime.item_releases[self._mark] = claim.undo
+        # Without a session, the worker can claim nothing, so it opens the next one at once.
+        interrupted = Signal()
+        try:
+            self._over.subscribe(interrupted.set)
+            session.ended.subscribe(interrupted.set)
+            if item := claim.take(interrupted):
+                self._offer(item)
+            elif not claim.wait(self._deadline, interrupted) and not interrupted.is_set:
                 self.is_empty = True
                 self.changed.set()
-            return
-
-        choices = 1
-        while found.free and not self._over.is_set:
-            position = min(int(random_between(0, choices)), len(found.free) - 1)
-            choices = _CHOICES
-            if item := self._claim(session, found.free.pop(position)):
-                self._offer(item)
-                return
-
-    def _claim(self, session: Session, record: Record) -> ClaimedItem | None:
-        keys = self._keys
-        name = keys.id_of("items", record.key)
-        self._claimed = (name, session)
-        self._runtime.item_releases[self._mark] = keys.release(name, self._mark)
-        try:
-            response = session.write_until_decided("Kv/Txn", {"txn": keys.claim(record, self._mark, session.id)})
-        except (Rejected, Invalid, NotProposed):
-            self._claimed = None
-            raise
-        if not response.get("result", {}).get("succeeded"):
-            self._claimed = None
-            return None
-
-        attempt = int(get_bytes(response["result"]["results"][0], "updated_value"))
-        guard = Guard("key", keys.key("claims", name), revision_of(response))
-        content = _kv.get(session.call(cancelled=self._over), record.key)
-        if content and attempt <= keys.attempts:
-            return ClaimedItem(name, content.value, attempt, guard, session)
-
-        # Somebody has deleted the item, or its last worker has died instead of reporting a failure.
-        reason = f"its worker died in attempt {attempt - 1}"
-        operations = keys.burial(name, content.value, reason) if content else keys.completion(name)
-        with contextlib.suppress(Fenced):
-            session.call().write("Kv/Txn", {"txn": {"then": operations}}, None, [encode_guard(guard)])
-        self._claimed = None
-        return None
+        finally:
+            self._over.unsubscribe(interrupted.set)
+            session.ended.unsubscribe(interrupted.set)
+            self._release(claim, session)
+            self._runtime.item_releases.pop(self._mark, None)
 
     def _offer(self, item: ClaimedItem) -> None:
         """Waits until the request is over, or until the session ends before the caller has taken the item."""
@@ -229,35 +201,12 @@ class ItemRequest:
                 return
         self._over.wait()
 
-    def _wait_for_items(self, session: Session, found: SearchResult) -> None:
-        keys = self._keys
-        deadline = min(self._deadline, now() + (found.next_due_ms - unix_ms() + 1) / 1000)
-        stream = KeyStream(lambda: self._runtime.transport, f"{keys.path}/", found.revision)
-        stream.generation = session.generation
-        self._over.subscribe(stream.close)
-        # A worker without a session is not ready, so it opens the next one at once.
-        session.ended.subscribe(stream.close)
-        try:
-            with contextlib.suppress(Compacted, StopIteration):
-                while stream.wait(deadline):
-                    for event in stream.items.popleft():
-                        parts = ("claims", "holds") if event.deleted else ("items", "delayed")
-                        if to_name(event.key).startswith(tuple(map(keys.key, parts))):
-                            return
-        finally:
-            self._over.unsubscribe(stream.close)
-            session.ended.unsubscribe(stream.close)
-            stream.close()
-
-    def _release(self) -> None:
-        while claimed := self._claimed:
-            name, session = claimed
+    def _release(self, claim: ItemClaim, session: Session) -> None:
+        while claim.is_open and not session.ended.is_set:
             try:
-                session.write_until_decided("Kv/Txn", {"txn": self._keys.release(name, self._mark)})
+                claim.undo(session.call(cancelled=session.ended))
             except Error as error:
+                session.check_error(error)
                 if not session.ended.wait(ERROR_PAUSE):
-                    self._runtime.transport.retry_log.write(
-                        "cannot release the item %s, and will try again: %s", name, error
-                    )
-                    continue
-            self._claimed = None
+                    log = self._runtime.transport.retry_log
+                    log.write("cannot release an item of %r, and will try again: %s", self._queue.path, error)

@@ -101,7 +101,7 @@ class ResolverReader(Reader[ResolverView]):
     def instances(self, *, include_unusable: bool = False) -> list[Instance]:
         """Returns the instances that may get new work, ordered by name; on request also draining and critical ones."""
         with self._view.reading():
-            instances = self._view.instances.copy()
+            instances = self._view.listed()
         return [instance for _, instance in sorted(instances.items()) if include_unusable or instance.is_usable]
 
     def pick(self, *, zone: str = "", tags: Iterable[str] = ()) -> Instance | None:

@@ -1,5 +1,7 @@
 """Records of service discovery: one ephemeral key with JSON for each instance of a service."""
 
+import contextlib
+import dataclasses
 import enum
 import ipaddress
 import json
@@ -7,6 +9,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from ._concurrency import logger
 from ._errors import Invalid
 from ._types import Record
 from ._wire import integer, to_bytes
@@ -78,6 +81,21 @@ def encode_instance(instance: Instance) -> bytes:
     """Checks an instance, and returns the value of its key."""
     _check(instance)
     return to_bytes(json.dumps(instance_fields(instance), separators=(",", ":"), ensure_ascii=False))
+
+
+def as_draining(key: bytes, value: bytes) -> bytes:
+    """Returns the record for the time of a shutdown. A worse health stays."""
+    instance = parse_instance(Record(key, value))
+    assert instance, "a registration writes only valid instances"
+    if not instance.is_usable:
+        return value
+    return encode_instance(dataclasses.replace(instance, health=Health.DRAINING, health_reason="shutdown"))
+
+
+def warn_if_unreachable(instance: Instance) -> None:
+    with contextlib.suppress(ValueError):
+        if ipaddress.ip_address(instance.address).is_unspecified:
+            logger.warning("the address %s is only for listening; register one that others can reach", instance.address)
 
 
 def instance_fields(instance: Instance) -> dict[str, object]:

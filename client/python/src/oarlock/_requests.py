@@ -12,6 +12,7 @@ from ._wire import Json
 
 NO_API = "UNIMPLEMENTED"
 CANCELLED = "CANCELLED"
+IDENTIFY = "Identity/Identify"
 SITES_STATUS = "Sites/Status"
 # The server's share of an attempt's time. The rest is for its answer, which says whether anything happened.
 _SERVER_SHARE = 0.75
@@ -25,6 +26,8 @@ class Attempt:
     deadline: float
     cancelled: Signal | None = None
     expected_cluster: str = ""
+    # The seconds of a long poll; 0 for other calls.
+    server_wait: float = 0
     # Whether the member is asked if the idempotency key belongs to another write.
     detect_reuse: bool = False
 
@@ -34,7 +37,8 @@ class Attempt:
 
     @property
     def server_timeout_ms(self) -> int:
-        return max(int(min(self.deadline - now(), 60) * _SERVER_SHARE * 1000), 1)
+        left = min(self.deadline - self.server_wait - now(), 60)
+        return max(int((left * _SERVER_SHARE + self.server_wait) * 1000), 1)
 
 
 def send_request(connection: Connection, attempt: Attempt, method: str, request: Json) -> None:

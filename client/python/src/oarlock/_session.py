@@ -10,11 +10,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Self
 
 from ._attempts import WriteAttempts
-from ._call import PAUSED_RETRY, Call
+from ._call import FIRST_ATTEMPT, PAUSED_RETRY, Call
 from ._concurrency import Outcome, Signal, Workers, logger, now, retry_pause, start_thread
 from ._errors import Error, Rejected, Unknown, is_temporary
 from ._events import SessionChanged
-from ._members import Generation
+from ._members import Choice, Generation
 from ._types import Guard
 from ._wire import Json, cluster_of, get_int, milliseconds
 
@@ -153,9 +153,10 @@ class Session:
             self.ended.wait(min(left or _TIMER_SLICE, _TIMER_SLICE))
 
     def _keep_alive(self) -> None:
-        # An attempt lasts at most one timeout, and at most five begin within that time.
-        senders = Workers("keep-alive-sender", 5)
+        # A request lasts at most one timeout. Within that time, at most ten attempts begin, with two requests each.
+        senders = Workers("keep-alive-sender", 20)
         due = now()
+        was_silent = False
         while not self.ended.is_set:
             if now() < due:
                 self.ended.wait(min(due - now(), _TIMER_SLICE))
@@ -164,32 +165,49 @@ class Session:
             if sent - due > self._timeout / 6:
                 reason = "the process was paused, or a thread or greenlet did not yield"
                 self.warn("a keep-alive starts %.1f s late: %s", sent - due, reason)
-            is_confirmed = self._attempt_keep_alive(senders, sent)
-            due = max(sent + self._timeout / 3, now()) if is_confirmed else now() + self._timeout / 20
-            if not is_confirmed and self.runtime.transport.paused_at >= sent:
+
+            outcome = self._attempt_keep_alive(senders, sent, was_silent=was_silent)
+            was_silent = not outcome.is_set
+            if was_silent:
+                due = now()
+            elif outcome.result():
+                due = max(sent + self._timeout / 3, now())
+            elif self.runtime.transport.paused_at >= sent:
                 # A lock that is granted after the pause is held back until the session is valid.
-                due = min(due, now() + PAUSED_RETRY)
+                due = now() + min(self._timeout / 20, PAUSED_RETRY)
+            else:
+                due = now() + self._timeout / 20
         senders.close()
 
-    def _attempt_keep_alive(self, senders: Workers, sent: float) -> bool:
-        """Waits for a sixth of the timeout. A later response still counts, so that slow members cost no lock."""
+    def _attempt_keep_alive(self, senders: Workers, sent: float, *, was_silent: bool) -> Outcome[bool]:
+        """Waits only briefly. A later response still counts, so that slow members cost no lock."""
         transport = self.runtime.transport
-        choice = transport.members.current
+        choice = transport.keep_alive_choice()
         confirmed = Outcome[bool]()
+
+        def send_on_new_connection() -> None:
+            if self._send_keep_alive(sent, Choice(transport.members.current.endpoint, is_for_keep_alives=True)):
+                confirmed.finish(True)
+
         try:
-            senders.submit(lambda: confirmed.run(lambda: self._send_keep_alive(sent)))
+            senders.submit(lambda: confirmed.run(lambda: self._send_keep_alive(sent, choice)))
+            if was_silent and choice.endpoint in transport.settings.endpoints:
+                # Behind a load balancer, each new connection may lead to the frozen member again. This request needs
+                # only one: it follows its own `Identify` on the same connection.
+                senders.submit(send_on_new_connection)
         except RuntimeError:
             # No thread can be started now.
-            return False
-        if confirmed.wait(self._timeout / 6):
-            return confirmed.result()
-        if not self.ended.is_set:
-            transport.failed(choice, Unknown("a keep-alive has no response yet"))
-        return False
+            confirmed.finish(False)
 
-    def _send_keep_alive(self, sent: float) -> bool:
+        limit = max(self._timeout / 10, min(self._timeout / 6, FIRST_ATTEMPT))
+        if not confirmed.wait(limit) and not self.ended.is_set:
+            transport.failed(choice, Unknown("a keep-alive has no response yet"))
+        return confirmed
+
+    def _send_keep_alive(self, sent: float, choice: Choice) -> bool:
         try:
             call = self.call(self._timeout, self.ended)
+            call.first_choice = choice
             response = call.once("Sessions/KeepAlive", {"session": str(self.id)})
         except Error as error:
             self.check_error(error)
@@ -217,6 +235,8 @@ class HoldState:
         self.generation = session.generation
         self.guard = guard
         self.cause: str | None = None
+        # Asks the work to end. Until `lost`, it may still write.
+        self.stop = Signal()
         self.lost = Signal()
         session.holds.add(self)
 
@@ -239,3 +259,4 @@ class HoldState:
             self.cause = cause
         self._session.holds.discard(self)
         self.lost.set()
+        self.stop.set()

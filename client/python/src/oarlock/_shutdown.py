@@ -1,70 +1,82 @@
-"""The last steps of a closed client: waits for the program's work, and then closes the session."""
+"""The graceful shutdown: refuses new work, asks running work to stop, and closes the client when that has ended."""
 
-import contextlib
+import _thread
+import os
 import threading
-from collections.abc import Mapping
 
-from ._concurrency import Signal, logger, now
-from ._errors import Error, Rejected
-from ._session import Session
-from ._transport import Transport
-from ._wire import Json
+from ._concurrency import Outcome, is_in_signal_handler, logger, now
+from ._errors import Invalid
+from ._runtime import Core, Runtime
+from ._wire import seconds
 
-# Seconds that the cluster gets for closing the session, even if no time is left.
-_SHORTEST_CALL = 1.0
+# Below the 30 s after which Kubernetes kills a pod.
+SHUTDOWN_TIMEOUT = 25.0
 
 
-class Shutdown:
-    def __init__(
-        self, transport: Transport, session: Session | None, work: Mapping[Signal, object], releases: list[Json]
-    ) -> None:
-        self._closed_transport = transport
-        self._settings = transport.settings
-        self._session = session
-        self._work = work
-        self._releases = releases
+def begin_shutdown(core: Core, timeout: float, caller: object) -> Outcome[bool]:
+    """Begins the shutdown, unless it is under way. Returns the outcome for which this thread or task should wait."""
+    deadline = now() + seconds("timeout", timeout)
+    started = Outcome[bool]()
+    outcome = core.shutdowns.setdefault(os.getpid(), started)
+    try:
+        runtime = core.runtime()
+    except Invalid:
+        # The client is closed, or a test has no cluster for it.
+        core.close()
+        started.finish(True)
+        return outcome
 
-    def run(self, timeout: float | None, caller: object) -> None:
-        deadline = now() + (self._settings.timeout if timeout is None else timeout)
-        if caller not in self._work.values():
-            self._finish(deadline)
-            return
-        # The caller cannot wait for its own end. The program's exit waits for this thread.
-        with contextlib.suppress(RuntimeError):
-            threading.Thread(target=self._finish, args=[deadline], name="oarlock-close", daemon=False).start()
-
-    def _finish(self, deadline: float) -> None:
-        session = self._session
-        transport = self._closed_transport.successor()
+    if outcome is started:
+        runtime.stopping.set()
         try:
-            if not self._wait_for_work(transport, deadline):
-                # Closing the session would hand its locks and shards to others at once.
-                logger.warning("work is still running at the end of close, so the session is left to expire")
-            elif session:
-                # Soon after its validity, the session expires anyway.
-                left = min(deadline, session.valid_until + _SHORTEST_CALL) - now()
-                call = transport.call(min(self._settings.timeout, max(left, _SHORTEST_CALL)))
-                # The end of the session would count as a failed attempt of each item that is still claimed.
-                for release in self._releases:
-                    with contextlib.suppress(Rejected):
-                        call.write("Kv/Txn", {"txn": release})
-                session.close(call)
-        except Error as error:
-            logger.debug("the session is left to expire: %s", error)
-        finally:
-            transport.close()
+            # The program's exit waits for this thread.
+            steps = threading.Thread(
+                target=started.run, args=[lambda: _run(core, runtime, deadline)], name="oarlock-shutdown", daemon=False
+            )
+            if threading.get_ident.__module__.startswith("gevent") and is_in_signal_handler():
+                # The handler may run in gevent's hub, which cannot wait for the start of a thread.
+                _thread.start_new_thread(steps.start, ())
+            else:
+                steps.start()
+        except RuntimeError:
+            # The interpreter is exiting, and starts no more threads.
+            started.run(lambda: _run(core, runtime, deadline))
 
-    def _wait_for_work(self, transport: Transport, deadline: float) -> bool:
-        """Keeps the session alive meanwhile, because the wait may be longer than its timeout."""
-        interval = self._settings.session_timeout / 6
-        due = now() + interval
-        for ended in self._work:
-            while not ended.wait(min(due, deadline) - now()):
-                if now() >= deadline:
-                    return False
-                due = now() + interval
-                if self._session:
-                    with contextlib.suppress(Error):
-                        call = transport.call(min(interval, deadline - now())).require(self._session.check_generation)
-                        call.repeatable("Sessions/KeepAlive", {"session": str(self._session.id)})
-        return True
+    # Work cannot wait for its own end, and a signal handler may have interrupted work.
+    if not outcome.is_set and (runtime.is_working(caller) or is_in_signal_handler()):
+        unfinished = Outcome[bool]()
+        unfinished.finish(False)
+        return unfinished
+    return outcome
+
+
+def _run(core: Core, runtime: Runtime, deadline: float) -> bool:
+    try:
+        runtime.stop_work(deadline)
+        has_work_ended = _wait_for_work(runtime, deadline)
+        if has_work_ended:
+            _wait_for_cleanups(runtime, deadline)
+    finally:
+        closer = core.close()
+
+    if not has_work_ended:
+        # Closing the session would hand its locks and shards to others at once.
+        logger.warning("work is still running at the end of shutdown, so the session is left to expire")
+    elif closer:
+        closer.run(max(deadline - now(), 0), threading.get_ident())
+    return has_work_ended
+
+
+def _wait_for_work(runtime: Runtime, deadline: float) -> bool:
+    # Running work may take further locks, so the list is read again.
+    while unfinished := runtime.unfinished_work():
+        if not all(ended.wait(deadline - now()) for ended in unfinished):
+            return False
+    return True
+
+
+def _wait_for_cleanups(runtime: Runtime, deadline: float) -> None:
+    """Lets members leave their pools, and workers return items. An outage must not use up the whole timeout."""
+    deadline = min(deadline, now() + min(runtime.session_valid_for(), runtime.settings.timeout))
+    for ended in runtime.cleanups.copy():
+        ended.wait(deadline - now())

@@ -29,7 +29,7 @@ class Stream(Generic[_Item]):
     One thread or task iterates, and any may call `close`. The iterator raises the first error that is not temporary.
     """
 
-    method: ClassVar[str]
+    method: str
     # Seconds without a message after which the member counts as failed.
     silence_limit: ClassVar[float] = 5.0
     # The finalizer needs this even if an interrupt has cut the constructor short.
@@ -187,7 +187,9 @@ class Stream(Generic[_Item]):
             self.generation = generation
             with contextlib.suppress(GenerationEnded):
                 pinned = call.only_in(generation)
-                return pinned.open_stream(self.method, self.request(pinned))
+                # The request may choose the method.
+                request = self.request(pinned)
+                return pinned.open_stream(self.method, request)
 
     def _failed(self, link: "_Link", error: Error) -> None:
         was_interrupted = link.stream.connection.is_closed

@@ -10,13 +10,13 @@ from ._backoff import Backoff
 from ._call import BACKGROUND_EXTRA_TIME, FIRST_ATTEMPT, LIST_MEMBERS, SESSION_STREAMS, Call
 from ._concurrency import RetryLog, Signal, Workers, logger, now, raise_if_interrupt
 from ._connections import AddressBook, ConnectionPool, has_reserved_descriptor
-from ._errors import WRONG_CLUSTER, Error, NotProposed, is_paused
+from ._errors import WRONG_CLUSTER, Error, NotProposed, Unknown, is_paused
 from ._events import EventSink
 from ._http import Connection
 from ._identity import ClusterTracker
 from ._login import Login
 from ._members import Choice, Generation, Link, Members
-from ._requests import Attempt, lost_connection, parse_json, read_message, send_request
+from ._requests import CANCELLED, IDENTIFY, Attempt, lost_connection, parse_json, read_message, send_request
 from ._settings import Settings
 from ._wire import Json, revision_of
 
@@ -134,28 +134,37 @@ class Transport:
             raise NotProposed("the login did not finish in time", "TIMED_OUT")
         renewal.result()
 
+    def keep_alive_choice(self) -> Choice:
+        """Prefers the last keep-alive's connection. Behind a load balancer, others may lead to another member."""
+        current = self.members.current
+        kept = self._keep_alive_connections.kept_choice()
+        return kept if kept and kept.link and kept.endpoint == current.endpoint else current
+
     def exchange(self, attempt: Attempt, method: str, request: Json) -> Json:
         """Makes one attempt of a unary call. Returns the fields of its response, and beside them its metadata."""
-        pool = self._keep_alive_connections if method == _KEEP_ALIVE else self.connections
-        connection = _take_connection(pool, attempt)
+        is_for_keep_alive = method == _KEEP_ALIVE or (method == IDENTIFY and attempt.choice.is_for_keep_alives)
+        if not is_for_keep_alive:
+            connection = _take_connection(self.connections, attempt)
+            try:
+                return (_long_poll_on if attempt.server_wait else _exchange_on)(connection, attempt, method, request)
+            finally:
+                self.connections.put_back(attempt.choice, connection)
+
+        connection = _take_connection(self._keep_alive_connections, attempt)
         try:
-            with connection:
-                send_request(connection, attempt, method, request)
-                response = parse_json(connection.read_body(attempt.deadline)) | connection.metadata
-        except OSError as error:
-            raise_if_interrupt(error)
-            raise lost_connection(attempt.endpoint, error) from None
-        finally:
-            pool.put_back(attempt.choice, connection)
+            response = _exchange_on(connection, attempt, method, request)
+        except BaseException:
+            self._keep_alive_connections.discard(connection)
+            raise
+        self._keep_alive_connections.keep(attempt.choice, connection)
         return response
 
     def begin_stream(self, attempt: Attempt, method: str, request: Json) -> tuple[Connection, Json]:
         """Makes one attempt to open a stream, and returns its first message."""
         connection = _take_connection(self.connections, attempt)
         try:
-            if method not in SESSION_STREAMS and has_reserved_descriptor(connection):
-                # The last descriptors are for keeping and releasing locks, also after a move to another member.
-                raise NotProposed("too many open files for another watch or view; raise `ulimit -n`", _NO_DESCRIPTOR)
+            if method not in SESSION_STREAMS:
+                _check_descriptor(connection)
             with connection:
                 send_request(connection, attempt, method, request)
                 return connection, read_message(connection, attempt.deadline)
@@ -203,6 +212,42 @@ class Transport:
             if choice is self.members.current:
                 return
             choice.ended.set()
+
+
+def _exchange_on(connection: Connection, attempt: Attempt, method: str, request: Json) -> Json:
+    try:
+        with connection:
+            send_request(connection, attempt, method, request)
+            return parse_json(connection.read_body(attempt.deadline)) | connection.metadata
+    except OSError as error:
+        raise_if_interrupt(error)
+        raise lost_connection(attempt.endpoint, error) from None
+
+
+def _long_poll_on(connection: Connection, attempt: Attempt, method: str, request: Json) -> Json:
+    """Ends early when the call is cancelled, or when the client moves to another member."""
+    signals = [signal for signal in (attempt.cancelled, attempt.choice.ended) if signal]
+    try:
+        _check_descriptor(connection)
+        for signal in signals:
+            signal.subscribe(connection.close)
+        return _exchange_on(connection, attempt, method, request)
+    except Error as error:
+        if not connection.is_closed:
+            raise
+        # The member is not to blame.
+        raise (NotProposed if isinstance(error, NotProposed) else Unknown)(
+            "the wait was cut short", CANCELLED
+        ) from None
+    finally:
+        for signal in signals:
+            signal.unsubscribe(connection.close)
+
+
+def _check_descriptor(connection: Connection) -> None:
+    """The last descriptors are for keeping and releasing locks, also after a move to another member."""
+    if has_reserved_descriptor(connection):
+        raise NotProposed("too many open files for another watch or view; raise `ulimit -n`", _NO_DESCRIPTOR)
 
 
 def _take_connection(pool: ConnectionPool, attempt: Attempt) -> Connection:

@@ -17,7 +17,7 @@ from ._stream import MessageStream, Stream
 from ._transport import Transport
 from ._types import Event, Owner, Record, parse_record
 from ._watch import WatchStream, events_by_revision
-from ._wire import Data, Json, encode, get_int, get_name, prefix_range, to_name
+from ._wire import Data, Json, encode, flag, get_int, get_name, prefix_range, to_name
 
 # Seconds between two looks at whether the cluster is unreachable.
 _OUTAGE_INTERVAL = 0.1
@@ -25,6 +25,8 @@ _OUTAGE_INTERVAL = 0.1
 _FRESH_WAIT = 1.0
 # Seconds after which unchanged content is saved again, so that the file tells its age.
 _SAVE_INTERVAL = 60.0
+# Seconds within which the expiries of several instances count as one event.
+_EXPIRY_WINDOW = 60.0
 
 
 class View:
@@ -66,6 +68,10 @@ class View:
         """The longest wait for `start`, after which the view serves what it has."""
         return _FRESH_WAIT if self._has_content else None
 
+    @property
+    def has_content(self) -> bool:
+        return self._has_content or self.generation is not None
+
     def close(self) -> None:
         with self._runtime.locked():
             self._fail(closed_error("cache, resolver or routing table"))
@@ -83,6 +89,9 @@ class View:
             self._restart()
         confirmed_at = self._confirmed_at
         return now() - confirmed_at
+
+    def client_stopping(self, deadline: float) -> None:
+        """Goes on, because running work may read the view."""
 
     def client_closed(self) -> None:
         if self._runtime.is_abandoned:
@@ -243,9 +252,14 @@ class CacheView(View):
 
 
 class ResolverView(CacheView):
-    def __init__(self, core: Core, service: str, saved_file: FilePath | None) -> None:
+    def __init__(self, core: Core, service: str, saved_file: FilePath | None, *, keep_expired: bool) -> None:
         super().__init__(core, service_prefix(service))
         self.instances: dict[bytes, Instance] = {}
+        self._keeps_expired = flag("keep_expired", keep_expired)
+        # Usable instances that have expired lately, with the time of that.
+        self._expired: dict[bytes, tuple[Instance, float]] = {}
+        # The instances whose expiry has left the service without a usable one.
+        self._last_usable: dict[bytes, Instance] = {}
         self._service = service
         self._path = None if saved_file is None else os.path.abspath(saved_file)
         self._save_at = 0.0
@@ -254,24 +268,42 @@ class ResolverView(CacheView):
             self._confirmed_at -= saved.age
             self._has_content = True
 
+    def listed(self) -> dict[bytes, Instance]:
+        return self._last_usable | self.instances if self._keeps_expired else self.instances.copy()
+
     def save(self, *, has_changed: bool) -> None:
         if self._path is None or (not has_changed and now() < self._save_at):
             return
         try:
-            save_instances(self._path, self._service, self.instances.values(), self.revision)
+            save_instances(self._path, self._service, (self._last_usable | self.instances).values(), self.revision)
             self._save_at = now() + _SAVE_INTERVAL
         except OSError as error:
             self._save_at = 0
             self._runtime.transport.retry_log.write("cannot save instances in %s: %s", self._path, error.strerror)
 
     def replace(self, records: dict[bytes, Record]) -> None:
+        known = self._last_usable | self.instances
         self.instances = {key: instance for key, record in records.items() if (instance := parse_instance(record))}
+        self._expired = {}
+        # The history no longer tells why instances are missing, so they may have expired.
+        self._note_expired({key: instance for key, instance in known.items() if key not in records})
 
     def apply(self, event: Event) -> None:
+        former = self.instances.pop(event.key, None)
+        self._expired.pop(event.key, None)
+        self._last_usable.pop(event.key, None)
         if not event.deleted and (instance := parse_instance(event.record)):
             self.instances[event.key] = instance
-        else:
-            self.instances.pop(event.key, None)
+            if instance.is_usable:
+                self._last_usable = {}
+        elif event.deleted and event.cause == "expired" and former and former.is_usable:
+            self._note_expired({event.key: former})
+
+    def _note_expired(self, instances: dict[bytes, Instance]) -> None:
+        self._expired = {key: entry for key, entry in self._expired.items() if now() - entry[1] < _EXPIRY_WINDOW}
+        self._expired |= {key: (instance, now()) for key, instance in instances.items() if instance.is_usable}
+        has_usable = any(instance.is_usable for instance in self.instances.values())
+        self._last_usable = {} if has_usable else {key: instance for key, (instance, _) in self._expired.items()}
 
 
 class _RouteStream(MessageStream):

@@ -4,13 +4,25 @@ import itertools
 from collections.abc import Callable
 from typing import TypeVar
 
-from . import _kv
 from ._call import Call
 from ._errors import Compacted, Error, is_temporary
 from ._stream import Stream
 from ._transport import Transport
 from ._types import Event, Guard, Leader, parse_event
-from ._wire import Data, Json, encode, flag, get_bytes, get_int, integer, key_range, prefix_range, to_name
+from ._wire import (
+    Data,
+    Json,
+    cluster_of,
+    encode,
+    flag,
+    get_bytes,
+    get_int,
+    integer,
+    key_range,
+    prefix_range,
+    revision_of,
+    to_name,
+)
 
 _Item = TypeVar("_Item")
 
@@ -83,44 +95,41 @@ class KeyStream(WatchStream[list[Event]]):
         self.items.extend(events_by_revision(events))
 
 
-class LeaderStream(WatchStream[Leader | None]):
+class LeaderStream(Stream[Leader | None]):
+    method = "Locks/FollowLeader"
+
     def __init__(self, current_transport: Callable[[], Transport], name: Data) -> None:
-        super().__init__(current_transport, {"object": encode(name), "holders": True})
-        self._name = to_name(name)
-        self._has_reported = False
-        self._last: Leader | None = None
+        super().__init__(current_transport)
+        self.name = to_name(name)
+        # The revision up to which the leaders are known; 0 to begin with the present one.
+        self.after = 0
+        self._cluster = 0
+        self._last: tuple[int, bytes] | None = None
 
     def __str__(self) -> str:
-        return repr(self._name)
+        return repr(self.name)
 
     def request(self, call: Call) -> Json:
-        if not self.next_revision:
-            leader, revision = _kv.leader_with_revision(call, self._name)
-            self._report(leader)
-            self.next_revision = revision + 1
-        return super().request(call)
+        return {"name": encode(self.name), "after": str(self.after)}
+
+    def restart(self) -> None:
+        self.after = 0
 
     def can_resume(self, error: Error) -> bool:
         if isinstance(error, Compacted):
-            # The stream continues with the current leader.
-            self.next_revision = 0
+            self.restart()
             return True
         return is_temporary(error)
 
-    def handle_events(self, events: Json) -> None:
-        for event in events.get("objects", []):
-            if "granted" in event:
-                self._report_leader(event["granted"], get_int(event, "revision"))
-            elif "proclaimed" in event:
-                self._report_leader(event["proclaimed"], get_int(event["proclaimed"], "token"))
-            elif "vacant" in event:
-                self._report(None)
+    def handle(self, message: Json) -> None:
+        former_cluster, self._cluster = self._cluster, cluster_of(message)
+        if self.after and former_cluster not in (0, self._cluster):
+            raise Compacted("a failover may have lost leaders that the stream has reported", "COMPACTED")
+        for leader in message.get("leaders", []):
+            self.report(get_int(leader, "token"), get_bytes(leader, "value"))
+        self.after = revision_of(message)
 
-    def _report_leader(self, event: Json, token: int) -> None:
-        self._report(Leader(get_bytes(event, "metadata"), Guard("election", self._name, token)))
-
-    def _report(self, leader: Leader | None) -> None:
-        if not self._has_reported or leader != self._last:
-            self.items.append(leader)
-        self._has_reported = True
-        self._last = leader
+    def report(self, token: int, value: bytes) -> None:
+        if (token, value) != self._last:
+            self.items.append(Leader(value, Guard("election", self.name, token)) if token else None)
+        self._last = (token, value)

@@ -2,6 +2,10 @@
 
 With pytest, ``pytest_plugins = ["oarlock.testing"]`` provides the fixture ``oarlock_cluster``. With unittest, use
 ``self.enterContext(Cluster())``. Both need the program ``oarlock`` on the ``PATH``.
+
+Importing this module protects the cluster that the environment names. A client that takes its endpoints from there,
+even one that exists already, uses the newest open `Cluster`, or raises `Invalid`. Child processes get the same
+through their variables. To reach another cluster on purpose, pass ``endpoints`` from a variable of your own.
 """
 
 import contextlib
@@ -15,20 +19,41 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
+from . import _test_target
 from ._client import Client
-from ._errors import Invalid, Rejected
+from ._errors import Invalid
+from ._kv import holders
+from ._runtime import redirect_clients
 from ._settings import FilePath
-from ._wire import Data, Json, encode
+from ._wire import Data, encode
 
 __all__ = ["Cluster", "oarlock_cluster"]
 
 _Result = TypeVar("_Result")
 _POLL_INTERVAL = 0.02
 _ANNOUNCEMENT = "export OARLOCK_ENDPOINTS="
+# The variables that belong to the cluster in OARLOCK_ENDPOINTS.
+_CLUSTER_VARIABLES = (
+    *("CONTEXT", "LINEAGE", "CACERT", "CERT", "CERT_KEY", "INSECURE_SKIP_TLS_VERIFY"),
+    *("USER", "PASSWORD", "PASSWORD_FILE", "AUTH_JWT_TOKEN", "TOKEN_FILE"),
+)
+# The endpoints of the open clusters, the newest last.
+_open_endpoints: list[str] = []
+
+
+def _redirect_to_newest() -> None:
+    endpoint = _open_endpoints[-1] if _open_endpoints else _test_target.NO_CLUSTER
+    for name in _CLUSTER_VARIABLES:
+        os.environ.pop(f"OARLOCK_{name}", None)
+    os.environ.update(OARLOCK_ENDPOINTS=endpoint, OARLOCK_CONFIG=os.devnull)
+    if endpoint != _test_target.endpoint:
+        redirect_clients(endpoint)
 
 
 class Cluster:
     """An empty cluster of one member on a free loopback port. Leaving its ``with`` block stops and deletes it.
+
+    While it is the newest open one, ``Client()`` connects to it, also in child processes.
 
     Attributes:
         endpoint: The member's URL.
@@ -43,6 +68,10 @@ class Cluster:
         self._cleanup = contextlib.ExitStack()
         try:
             self.endpoint = self._start(path)
+            _open_endpoints.append(self.endpoint)
+            self._cleanup.callback(_redirect_to_newest)
+            self._cleanup.callback(_open_endpoints.remove, self.endpoint)
+            _redirect_to_newest()
             self._operator = self.client(timeout=timeout)
             self._operator.get("/")
         except BaseException:
@@ -65,7 +94,7 @@ class Cluster:
 
     def revoke(self, name: Data) -> None:
         """Waits until a lock or an election has holders, and takes it from them. Their cause is ``revoked``."""
-        for holder in self._wait(lambda: self._holders(name), f"a holder of {name!r}"):
+        for holder in self._wait(lambda: holders(self._operator._core.call(), name)[0], f"a holder of {name!r}"):
             self._operator._core.call().write("Locks/Revoke", {"name": encode(name), "claim": holder["claim"]})
 
     def revoke_shard(self, pool: Data, shard: Data | int) -> None:
@@ -86,15 +115,6 @@ class Cluster:
                 raise TimeoutError(f"waited {self._timeout:g} s for {what}")
             time.sleep(_POLL_INTERVAL)
         return result
-
-    def _holders(self, name: Data) -> list[Json]:
-        try:
-            response = self._operator._core.call().read("Locks/Describe", {"name": encode(name)})
-        except Rejected as error:
-            if error.reason != "NOBODY_HOLDS":
-                raise
-            return []
-        return list(response["described"].get("holders", []))
 
     def _start(self, program: str) -> str:
         folder = self._cleanup.enter_context(tempfile.TemporaryDirectory(prefix="oarlock-test-"))
@@ -117,14 +137,14 @@ class Cluster:
 
 
 def oarlock_cluster(monkeypatch: Any) -> Iterator[Cluster]:
-    """A new `Cluster` for each test. ``Client()`` connects to it, also in child processes."""
+    """A new `Cluster` for each test. ``Client()`` connects to it, even if the client is older than the test."""
+    for name in [name for name in os.environ if name.startswith("OARLOCK_")]:
+        monkeypatch.delenv(name)
     with Cluster() as cluster:
-        for name in [name for name in os.environ if name.startswith("OARLOCK_")]:
-            monkeypatch.delenv(name)
-        monkeypatch.setenv("OARLOCK_ENDPOINTS", cluster.endpoint)
-        monkeypatch.setenv("OARLOCK_CONFIG", os.devnull)
         yield cluster
 
+
+_redirect_to_newest()
 
 # The package does not depend on pytest.
 if _pytest := sys.modules.get("pytest"):

@@ -12,7 +12,7 @@ A loss cancels the ``async with`` block of a lock, which then raises `oarlock.No
 
 from ._client import Client
 from ._handles import Cache, Ephemeral, Lease, Membership, Observation, Registration, Resolver, Routes, Watch
-from ._holds import Hold, Lock, Shard
+from ._holds import Hold, Lock, Run, Shard
 from ._queue import Queue, QueueItem
 from ._waiting import Opening
 
@@ -31,6 +31,7 @@ __all__ = [
     "Registration",
     "Resolver",
     "Routes",
+    "Run",
     "Shard",
     "Watch",
 ]

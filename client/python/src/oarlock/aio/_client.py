@@ -9,20 +9,22 @@ from .._claims import LockRequest
 from .._concurrency import Outcome, start_thread
 from .._ephemeral import EphemeralKey
 from .._errors import Error
-from .._instance_key import InstanceKey
-from .._leading import Term
+from .._fallback.leaders import AnyLevelLeaderStream
+from .._jobs import JobRun, run_settings
+from .._leading import Candidate
 from .._lock_queries import LockInfo
 from .._lock_specs import LockSpec
 from .._pool import PoolMember
 from .._pool_setup import PoolPolicy, shard_names
-from .._registry import Health, Instance, encode_instance, instance_key, parse_health
+from .._registration import prepare_registration
+from .._registry import Health, Instance, parse_health
 from .._settings import FilePath
+from .._shutdown import SHUTDOWN_TIMEOUT, begin_shutdown
 from .._types import Leader
 from .._views import ResolverView, RoutesView
-from .._watch import LeaderStream
-from .._wire import Data, seconds
+from .._wire import Data, flag, seconds
 from ._handles import Ephemeral, Membership, Observation, Registration, Resolver, Routes, wait_for_start
-from ._holds import Lock, Shard, TaskRunner
+from ._holds import Lock, Run, Shard, TaskRunner
 from ._key_calls import KeyCalls, follow
 from ._waiting import Opening, wait
 
@@ -40,15 +42,28 @@ class Client(KeyCalls):
         return self
 
     async def __aexit__(self, *exc_info: object) -> None:
-        await self.close()
+        if self._must_await_shutdown(exc_info):
+            await self.shutdown()
+        else:
+            await self.close()
+
+    async def shutdown(self, timeout: float = SHUTDOWN_TIMEOUT) -> bool:
+        """Lets running work finish, and then closes the client. See `oarlock.Client.shutdown`.
+
+        Work on shards is cancelled as for a planned move. Other work gets ``stop``, and leads and locks are cancelled
+        only at the timeout. If this call is cancelled, the shutdown goes on.
+        """
+        outcome = begin_shutdown(self._core, timeout, asyncio.current_task())
+        await wait(outcome)
+        return outcome.result()
 
     async def close(self, timeout: float | None = None) -> None:
         """Cancels work under locks, leads and shards, waits for it, and gives them up. See `oarlock.Client.close`."""
         limit = None if timeout is None else seconds("timeout", timeout)
-        if shutdown := self._core.close():
+        if closer := self._core.close():
             caller = asyncio.current_task()
             closed = Outcome[None]()
-            start_thread("close", lambda: closed.run(lambda: shutdown.run(limit, caller)))
+            start_thread("close", lambda: closed.run(lambda: closer.run(limit, caller)))
             await wait(closed)
 
     def lock(
@@ -112,17 +127,42 @@ class Client(KeyCalls):
         if not callable(function):
             raise TypeError(f"expected a coroutine function, not {function!r}")
         spec = _lock_specs.election(name, value, priority, lock_delay, preempt=preempt)
-        while not self.closed:
-            with Term(self._core) as term:
+        if self.closed:
+            return
+        candidate = Candidate(self._core, spec.name)
+        while not await wait(candidate.stopping, candidate.pause):
+            with candidate:
                 async with await self._acquire(spec, None) as lead:
-                    term.grant = lead._grant
+                    candidate.elected(lead._grant)
                     try:
                         await function(lead)
                     except (Error, ExceptionGroup):
-                        await self._call(term.check)
+                        await self._call(candidate.check)
                         raise
-                    await self._call(term.check)
+                    await self._call(candidate.check)
                 return
+
+    async def once(
+        self,
+        name: str,
+        slot: str,
+        function: Callable[[Run], Awaitable[object]],
+        *,
+        attempts: int | None = None,
+        keep: float | None = None,
+        expect_every: float | None = None,
+        wait: float | None = None,
+    ) -> bool:
+        """Awaits ``function`` in only one of the replicas. A loss cancels it. Otherwise like `oarlock.Client.once`."""
+        if not callable(function):
+            raise TypeError(f"expected a coroutine function, not {function!r}")
+        job = JobRun(self._core.runtime(), name, slot, run_settings(attempts, keep, expect_every), wait)
+        await self._call(job.look)
+        while not job.is_decided:
+            with job:
+                async with await self._acquire(job.lock_spec, wait) as lock:
+                    await self._attempt(job, lock, function)
+        return job.attempt > 0
 
     async def describe_lock(self, name: Data, *, limit: int = 100, timeout: float | None = None) -> LockInfo:
         """Returns the holders of a lock, semaphore or election, and up to ``limit`` waiters with their positions."""
@@ -141,7 +181,7 @@ class Client(KeyCalls):
 
     def observe(self, name: Data) -> Observation:
         """Returns an asynchronous iterator over the current leader and each later one. None stands for a vacancy."""
-        return Observation(self._core, LeaderStream(self._core.transport, name))
+        return Observation(self._core, AnyLevelLeaderStream(self._core.transport, name))
 
     async def create_pool(
         self,
@@ -175,6 +215,7 @@ class Client(KeyCalls):
         prepare: Callable[[str], Awaitable[object]] | None = None,
         address: str = "",
         zone: str = "",
+        wait_for_cluster: bool = False,
     ) -> Opening[Membership]:
         """Joins a pool, and runs ``work`` in a task of its own for each shard that this instance owns.
 
@@ -183,7 +224,8 @@ class Client(KeyCalls):
         """
 
         async def join() -> Membership:
-            member = PoolMember(self._core.runtime(), pool, instance, address, zone, TaskRunner(work, prepare))
+            member = PoolMember(self._core, pool, instance, address, zone, TaskRunner(work, prepare))
+            member.waits_for_cluster = flag("wait_for_cluster", wait_for_cluster)
             await wait_for_start(member.start, lambda: member.leave(0))
             return Membership(member)
 
@@ -198,7 +240,9 @@ class Client(KeyCalls):
         """Writes a key that exists until you close it, or until this process dies or is cut off."""
 
         async def write() -> Ephemeral:
-            return Ephemeral(await _start_key(EphemeralKey(self._core.runtime(), key, value)))
+            owned = EphemeralKey(self._core.runtime(), key, value)
+            await wait_for_start(owned.start, owned.close)
+            return Ephemeral(owned)
 
         return Opening(write())
 
@@ -223,19 +267,44 @@ class Client(KeyCalls):
         )
 
         async def write() -> Registration:
-            key = InstanceKey(self._core.runtime(), instance_key(service, instance), encode_instance(record))
-            await _start_key(key)
+            runtime = self._core.runtime()
+            key = await self._call(lambda call: prepare_registration(runtime, call, service, record))
+            await wait_for_start(key.start, key.close)
             return Registration(key, record)
 
         return Opening(write())
 
-    def resolve(self, service: str, *, saved_file: FilePath | None = None) -> Opening[Resolver]:
+    def resolve(
+        self, service: str, *, saved_file: FilePath | None = None, keep_expired: bool = False
+    ) -> Opening[Resolver]:
         """Reads the instances of a service into a list that follows the cluster. An unknown service has none."""
-        view = ResolverView(self._core, service, saved_file)
+        view = ResolverView(self._core, service, saved_file, keep_expired=keep_expired)
         return Opening(follow(view, Resolver(view)))
 
+    async def _attempt(self, job: JobRun, lock: Lock, function: Callable[[Run], Awaitable[object]]) -> None:
+        # Only the function is cancelled at a loss. The calls that record the run outlast an outage.
+        hold = lock._state
+        lock._is_cancellable = False
+        await self._call(lambda call: job.begin(call, hold))
+        if not job.attempt:
+            return
+        lock._is_cancellable = True
+        lock.check()
+        try:
+            await function(Run(hold, job.attempt))
+        except (Exception, asyncio.CancelledError) as error:
+            lock._is_cancellable = False
+            failure = error
+            if hold.valid_for():
+                await self._call(lambda _: job.failed(hold, failure))
+            raise
+        lock._is_cancellable = False
+        # After a loss, the function may have returned before its work was done.
+        lock.check()
+        await self._call(lambda call: job.succeeded(call, hold))
+
     async def _acquire(self, spec: LockSpec, queue_time: float | None) -> Lock:
-        request = LockRequest(self._core.runtime(), spec, queue_time)
+        request = LockRequest(self._core.runtime(), spec, queue_time, asyncio.current_task())
         try:
             request.start()
             # No `await` lies between taking the grant and returning it, so a cancellation cannot leak the lock.
@@ -246,8 +315,3 @@ class Client(KeyCalls):
             request.is_over = True
             request.abandon()
             raise
-
-
-async def _start_key(key: EphemeralKey) -> EphemeralKey:
-    await wait_for_start(key.start, key.close)
-    return key

@@ -28,6 +28,7 @@ class Hold(BaseHold):
     def __init__(self, state: HoldState) -> None:
         super().__init__(state)
         self._lost = _event_for(state.lost)
+        self._stop = _event_for(state.stop)
 
     @property
     def lost(self) -> asyncio.Event:
@@ -36,6 +37,16 @@ class Hold(BaseHold):
         if self.cause:
             self._lost.set()
         return self._lost
+
+    @property
+    def stop(self) -> asyncio.Event:
+        """An event that is set when work should end. Unless `lost` is set too, the work may still write first.
+
+        A shutdown sets it, and cancels only the work on shards.
+        """
+        if self.cause or self._state.stop.is_set:
+            self._stop.set()
+        return self._stop
 
 
 class Lock(Hold):
@@ -52,6 +63,7 @@ class Lock(Hold):
         self._task: asyncio.Task[Any] | None = None
         self._cancelling = 0
         self._has_cancelled = False
+        self._is_cancellable = True
         self._release_requested: asyncio.Event | None = None
 
     async def __aenter__(self) -> Self:
@@ -87,7 +99,7 @@ class Lock(Hold):
             raise loss
 
     def _cancel_block(self) -> None:
-        if self._task is not None and not self._grant.request.was_released:
+        if self._task is not None and self._is_cancellable and not self._grant.request.was_released:
             self._has_cancelled = self._task.cancel()
 
     @property
@@ -119,25 +131,25 @@ class Lock(Hold):
         await run_call(self._state.runtime, lambda call: self._grant.proclaim(value, call))
 
 
+class Run(Hold):
+    """A run of `Client.once`. It holds the run's lock, and is a guard for writes.
+
+    Attributes:
+        attempt: The number of this attempt, from 1.
+    """
+
+    def __init__(self, state: HoldState, attempt: int) -> None:
+        super().__init__(state)
+        self.attempt = attempt
+
+
 class Shard(Hold):
     """A shard that this member of a pool owns. It is held until ``work`` returns."""
-
-    def __init__(self, state: HoldState, stop: Signal) -> None:
-        super().__init__(state)
-        self._stop_signal = stop
-        self._stop = _event_for(stop)
 
     @property
     def pool(self) -> str:
         """The name of the pool."""
         return self.guard.pool
-
-    @property
-    def stop(self) -> asyncio.Event:
-        """An event that is set when ``work`` is cancelled. Unless `lost` is set too, it may still write first."""
-        if self.cause or self._stop_signal.is_set:
-            self._stop.set()
-        return self._stop
 
 
 class TaskRunner:
@@ -191,7 +203,7 @@ class TaskRunner:
             return
         try:
             if job.hold is not None:
-                await self._work(Shard(job.hold, job.stop))
+                await self._work(Shard(job.hold))
             elif self._prepare is not None:
                 await self._prepare(job.shard)
                 job.is_prepared = True

@@ -8,7 +8,7 @@ from .._base import BaseClient
 from .._call import Call
 from .._kv import WriteOptions
 from .._leases import LeaseState
-from .._queue_keys import QueueKeys
+from .._queue_calls import QueueSettings
 from .._txn import Compare, Operation, TxnResult
 from .._types import CasResult, GuardLike, Record, Records
 from .._views import CacheView, View
@@ -136,7 +136,7 @@ class KeyCalls(BaseClient):
 
     def queue(self, path: Data, *, attempts: int = 3) -> Queue:
         """Returns the work queue at a path. Nothing is sent, and no ``await`` is needed."""
-        return Queue(self._core, QueueKeys(path, attempts))
+        return Queue(self._core, QueueSettings(path, attempts))
 
     async def _call(self, function: Callable[[Call], _Result], timeout: float | None = None) -> _Result:
         return await run_call(self._core.runtime(), function, timeout)

@@ -9,8 +9,8 @@ from .._concurrency import logger
 from .._errors import Error
 from .._kv import WriteOptions
 from .._queue import BaseQueue, BaseQueueItem, reason_for
+from .._queue_calls import QueueStats, queue_stats
 from .._queue_claims import ItemRequest
-from .._queue_keys import QueueStats
 from .._txn import Operation
 from .._types import GuardLike
 from .._wire import Data
@@ -82,7 +82,7 @@ class Queue(BaseQueue):
         """Adds an item, and returns its id."""
         options = WriteOptions(guard, covered, idempotency_key)
         runtime = self._core.runtime()
-        return await run_call(runtime, lambda call: self._keys.put(call, payload, priority, delay, options), timeout)
+        return await run_call(runtime, lambda call: self._put(call, payload, priority, delay, options), timeout)
 
     def claim(self, *, worker: str | None = None) -> Opening[QueueItem]:
         """Waits for an item, also through outages, and claims it. Use it with ``async with`` or ``await``."""
@@ -96,7 +96,7 @@ class Queue(BaseQueue):
 
     async def try_claim(self, *, wait: float = 0, worker: str | None = None) -> QueueItem | None:
         """Like `claim`, but returns None if no item is free after ``wait``."""
-        request = ItemRequest(self._core.runtime(), self._keys, worker, wait)
+        request = ItemRequest(self._core.runtime(), self._settings, worker, wait)
         try:
             request.start()
             while not (hold := request.poll()):
@@ -112,4 +112,4 @@ class Queue(BaseQueue):
 
     async def stats(self, *, timeout: float | None = None) -> QueueStats:
         """Returns the numbers of items, at one revision."""
-        return await run_call(self._core.runtime(), self._keys.stats, timeout)
+        return await run_call(self._core.runtime(), lambda call: queue_stats(call, self._settings), timeout)

@@ -1,6 +1,7 @@
 """The lines of the drivers' protocol, and their conversion to and from the client's arguments and results."""
 
 import json
+import os
 import sys
 import threading
 import time
@@ -19,6 +20,10 @@ LOCK_CALLS = ("lock", "read_lock", "write_lock", "semaphore", "campaign")
 _output = threading.Lock()
 
 
+class Failed(Exception):
+    """The error of work that was told to fail."""
+
+
 def now() -> int:
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
@@ -28,6 +33,11 @@ def emit(line: Json) -> None:
     with _output:
         sys.stdout.write(text + "\n")
         sys.stdout.flush()
+
+
+def exit_between_lines() -> None:
+    with _output:
+        os._exit(0)
 
 
 def report_validity(name: str, hold: Hold) -> None:
@@ -42,6 +52,8 @@ def report_validity(name: str, hold: Hold) -> None:
 def describe(error: BaseException) -> Json:
     fields: Json
     match error:
+        case Failed() | oarlock.Exhausted():
+            fields = {"error": type(error).__name__}
         case oarlock.Rejected():
             fields = {"error": "Rejected", "code": "TAKEN" if isinstance(error, oarlock.Taken) else error.code}
         case oarlock.NotHeld():
@@ -53,6 +65,14 @@ def describe(error: BaseException) -> Json:
         case _:
             return {"error": "Driver", "message": "".join(traceback.format_exception(error))}
     return {**fields, "message": str(error)}
+
+
+def health_of(client: oarlock.Client | oarlock.aio.Client) -> Json:
+    return {"ready": client.ready, "healthy": client.health().is_healthy()}
+
+
+def shutdown_arguments(request: Json) -> Json:
+    return {"timeout": request["limit"]} if "limit" in request else {}
 
 
 def decode(text: str) -> bytes:

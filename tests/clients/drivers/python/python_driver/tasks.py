@@ -4,8 +4,10 @@ import asyncio
 import contextlib
 import json
 import os
+import signal
 import sys
 import time
+import traceback
 from collections.abc import Coroutine
 from typing import Any
 
@@ -14,6 +16,7 @@ import oarlock.aio
 
 from . import protocol
 from .protocol import CHECK_INTERVAL, Json, decode, emit
+from .work import Work
 
 
 class AsyncioDriver:
@@ -53,9 +56,12 @@ class AsyncioDriver:
             if not request.get("unchecked"):
                 self.spawn(self.check_until_release(request["as"], lock))
             self.spawn(self.stay_in_block(request["as"], lock))
+            self.spawn(self.report_stop(request["as"], lock))
             return {"token": lock.guard.token}
         elif name in ("get", "range", "put", "delete", "add", "cas", "txn"):
             return await self.call_keys(request)
+        elif name in ("lead", "work", "once"):
+            return await self.call_with_work(request)
         elif "hold" in request:
             return await self.call_hold(request, self.named[request["hold"]])
         elif "as" in request:
@@ -122,6 +128,12 @@ class AsyncioDriver:
                 self.cancellable[request["target"]].cancel()
             case "block":
                 time.sleep(request["seconds"])  # noqa: ASYNC251
+            case "shutdown":
+                return {"finished": await self.client.shutdown(**protocol.shutdown_arguments(request))}
+            case "health":
+                return protocol.health_of(self.client)
+            case "enqueue":
+                await self.client.queue(request["queue"]).put(request["payload"], **protocol.pick(request, "priority", "delay"))
             case "leader":
                 return protocol.value_of(await self.client.leader(request["name"]))
             case "next":
@@ -158,33 +170,77 @@ class AsyncioDriver:
                     if not self.client.closed:
                         await self.releasing[lock].wait()
 
-    async def join_pool(self, request: Json) -> oarlock.aio.Membership:
-        async def report(name: str, shard: oarlock.aio.Shard, end: float) -> None:
-            while time.monotonic() < end:
-                protocol.report_validity(name, shard)
+    async def report_stop(self, name: str, lock: oarlock.aio.Lock) -> None:
+        await lock.stop.wait()
+        emit({"notice": "stop", "hold": name})
+
+    async def do_work(self, name: str, hold: oarlock.aio.Hold, request: Json) -> Exception | None:
+        """Does the rounds in a task of their own, because the library cancels a shard's work already at `stop`."""
+        self.named[name] = hold
+        work = Work(name, hold, request)
+        rounds = self.spawn(self.do_rounds(work))
+        while not rounds.done():
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.shield(rounds)
+        return work.finish()
+
+    async def do_rounds(self, work: Work) -> None:
+        while work.begin_round():
+            try:
+                if work.key:
+                    await self.client.add(decode(work.key), 1, guard=work.hold)
+            except oarlock.Error as error:
+                work.error = error
+            if work.is_over():
+                break
+            await asyncio.sleep(CHECK_INTERVAL)
+
+    async def call_with_work(self, request: Json) -> Json | None:
+        async def function(hold: oarlock.aio.Hold) -> None:
+            if error := await self.do_work(request["as"], hold, request):
+                raise error
+
+        if request["call"] == "once":
+            attempts = protocol.pick(request, "attempts")
+            return {"ran": await self.client.once(request["name"], request["slot"], function, **attempts)}
+        if request["call"] == "lead":
+            await self.client.lead(request["name"], function, value=request["as"])
+        else:
+            await self.work_on_items(request)
+        return None
+
+    async def work_on_items(self, request: Json) -> None:
+        items = self.client.queue(request["queue"], **protocol.pick(request, "attempts"))
+        while True:
+            try:
+                async with items.claim() as item:
+                    if error := await self.do_work(f"{request['as']}/{item.text}", item, request):
+                        await item.fail(str(error), pause=request.get("pause", 0))
+            except oarlock.Closed:
+                return
+            except oarlock.Error:
+                traceback.print_exc()
                 await asyncio.sleep(CHECK_INTERVAL)
 
+    async def terminate(self) -> None:
+        if hasattr(self, "client"):
+            await self.client.shutdown()
+        protocol.exit_between_lines()
+
+    async def join_pool(self, request: Json) -> oarlock.aio.Membership:
         async def work(shard: oarlock.aio.Shard) -> None:
-            name = f"{request['as']}/{shard.name}"
-            self.named[name] = shard
-            emit({"notice": "started", "hold": name, "token": shard.guard.token})
-            with contextlib.suppress(asyncio.CancelledError):
-                await report(name, shard, float("inf"))
-            end = time.monotonic() + request.get("linger", 0)
-            while time.monotonic() < end:
-                with contextlib.suppress(asyncio.CancelledError):
-                    await report(name, shard, end)
-            emit({"notice": "stopped", "hold": name, "cause": shard.cause})
+            await self.do_work(f"{request['as']}/{shard.name}", shard, request)
 
         async def prepare(shard: str) -> None:
             emit({"notice": "prepared", "hold": f"{request['as']}/{shard}"})
 
         preparation = prepare if request.get("prepare") else None
-        return await self.client.join_pool(request["pool"], request["instance"], work, prepare=preparation)
+        return await self.client.join_pool(request["pool"], request["instance"], work, prepare=preparation, wait_for_cluster=True)
 
 
 async def read_requests() -> None:
     driver = AsyncioDriver()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, lambda: driver.spawn(driver.terminate()))
     reader = asyncio.StreamReader(limit=64 << 20)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     async for line in reader:

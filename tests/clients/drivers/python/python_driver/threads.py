@@ -18,6 +18,7 @@ import oarlock
 
 from . import protocol
 from .protocol import CHECK_INTERVAL, Json, decode, emit
+from .work import Work
 
 
 class Interrupt(BaseException):
@@ -48,6 +49,7 @@ class BlockingDriver:
             if not request.get("unchecked"):
                 spawn(self.check_until_release, request["as"], self.named[request["as"]])
             spawn(self.report_loss, request["as"], self.named[request["as"]])
+            spawn(self.report_stop, request["as"], self.named[request["as"]])
 
     def call(self, request: Json) -> Json | None:
         name = request["call"]
@@ -60,6 +62,8 @@ class BlockingDriver:
             return {"token": lock.guard.token}
         elif name in ("get", "range", "put", "delete", "add", "cas", "txn"):
             return self.call_keys(request)
+        elif name in ("lead", "work", "once"):
+            return self.call_with_work(request)
         elif "hold" in request:
             return self.call_hold(request, self.named[request["hold"]])
         elif "as" in request:
@@ -124,6 +128,12 @@ class BlockingDriver:
 
     def call_other(self, request: Json) -> Json | None:
         match request["call"]:
+            case "shutdown":
+                return {"finished": self.client.shutdown(**protocol.shutdown_arguments(request))}
+            case "health":
+                return protocol.health_of(self.client)
+            case "enqueue":
+                self.client.queue(request["queue"]).put(request["payload"], **protocol.pick(request, "priority", "delay"))
             case "leader":
                 return protocol.value_of(self.client.leader(request["name"]))
             case "next":
@@ -149,25 +159,64 @@ class BlockingDriver:
         lock.lost.wait()
         emit({"notice": "lost", "hold": name, "cause": lock.cause})
 
+    def report_stop(self, name: str, lock: oarlock.Lock) -> None:
+        lock.stop.wait()
+        emit({"notice": "stop", "hold": name})
+
+    def do_work(self, name: str, hold: oarlock.Hold, request: Json) -> Exception | None:
+        self.named[name] = hold
+        work = Work(name, hold, request)
+        while work.begin_round():
+            try:
+                if work.key:
+                    self.client.add(decode(work.key), 1, guard=hold)
+            except oarlock.Error as error:
+                work.error = error
+            if work.is_over():
+                break
+            time.sleep(CHECK_INTERVAL)
+        return work.finish()
+
+    def call_with_work(self, request: Json) -> Json | None:
+        def function(hold: oarlock.Hold) -> None:
+            if error := self.do_work(request["as"], hold, request):
+                raise error
+
+        if request["call"] == "once":
+            return {"ran": self.client.once(request["name"], request["slot"], function, **protocol.pick(request, "attempts"))}
+        if request["call"] == "lead":
+            self.client.lead(request["name"], function, value=request["as"])
+        else:
+            self.work_on_items(request)
+        return None
+
+    def work_on_items(self, request: Json) -> None:
+        items = self.client.queue(request["queue"], **protocol.pick(request, "attempts"))
+        while True:
+            try:
+                with items.claim() as item:
+                    if error := self.do_work(f"{request['as']}/{item.text}", item, request):
+                        item.fail(str(error), pause=request.get("pause", 0))
+            except oarlock.Closed:
+                return
+            except oarlock.Error:
+                traceback.print_exc()
+                time.sleep(CHECK_INTERVAL)
+
+    def terminate(self) -> None:
+        if hasattr(self, "client"):
+            self.client.shutdown()
+        protocol.exit_between_lines()
+
     def join_pool(self, request: Json) -> oarlock.Membership:
         def work(shard: oarlock.Shard) -> None:
-            name = f"{request['as']}/{shard.name}"
-            self.named[name] = shard
-            emit({"notice": "started", "hold": name, "token": shard.guard.token})
-            protocol.report_validity(name, shard)
-            while not shard.stop.wait(CHECK_INTERVAL):
-                protocol.report_validity(name, shard)
-            end = time.monotonic() + request.get("linger", 0)
-            while time.monotonic() < end:
-                protocol.report_validity(name, shard)
-                time.sleep(CHECK_INTERVAL)
-            emit({"notice": "stopped", "hold": name, "cause": shard.cause})
+            self.do_work(f"{request['as']}/{shard.name}", shard, request)
 
         def prepare(shard: str) -> None:
             emit({"notice": "prepared", "hold": f"{request['as']}/{shard}"})
 
         preparation = prepare if request.get("prepare") else None
-        return self.client.join_pool(request["pool"], request["instance"], work, prepare=preparation)
+        return self.client.join_pool(request["pool"], request["instance"], work, prepare=preparation, wait_for_cluster=True)
 
     def fork(self, request: Json, lock: oarlock.Lock) -> Json:
         reading, writing = os.pipe()
@@ -240,6 +289,7 @@ def serve_threads() -> None:
         os._exit(0)
 
     signal.signal(signal.SIGUSR1, interrupt)
+    signal.signal(signal.SIGTERM, lambda *_: spawn(driver.terminate))
     spawn(read_requests)
     while True:
         request = cancellable.get()
@@ -250,6 +300,7 @@ def serve_threads() -> None:
 def serve_greenlets() -> None:
     gevent = importlib.import_module("gevent")
     driver = BlockingDriver()
+    gevent.signal_handler(signal.SIGTERM, driver.terminate)
     greenlets: dict[int, Any] = {}
     for request in map(json.loads, importlib.import_module("gevent.fileobject").FileObjectPosix(0, "rb")):
         if request["call"] == "cancel":

@@ -1,61 +1,46 @@
-"""The keys of a work queue, and its transactions. The Rust client and ``oarlock queue`` use the same ones.
+"""The calls of `Queues` by reads, transactions and a watch of the queue's keys.
 
 Below the queue's path, each item has ``items/ID`` with its content, and may have ``claims/ID``, ``attempts/ID``,
 ``holds/ID`` (the end of a pause) and ``reasons/ID``. It may begin as ``delayed/DUE-PRIORITY-RANDOM``, and end as
 ``dead/ID``. The id is the priority and a number from the server.
 """
 
+import contextlib
 import math
 import os
 import re
 import time
-from dataclasses import dataclass
 from typing import NamedTuple
 
-from . import _kv
-from ._call import Call
-from ._errors import Invalid
-from ._types import Record, parse_record
-from ._wire import (
+from .. import _kv
+from .._call import Call
+from .._concurrency import Signal, now, random_between
+from .._errors import Compacted, Fenced, Invalid, NotProposed, Rejected
+from .._queue_calls import ClaimedItem, QueueSettings
+from .._session import Session
+from .._types import Guard, Record, encode_guard, parse_record
+from .._watch import KeyStream
+from .._wire import (
     Data,
     Json,
     encode,
     get_bytes,
     get_int,
-    integer,
     key_range,
-    milliseconds,
     prefix_range,
     revision_of,
-    to_bytes,
     to_name,
 )
 
 _PAGE_KEYS = 128
-_REASON_BYTES_MAX = 4096
-
-
-@dataclass(frozen=True, slots=True)
-class QueueStats:
-    """The numbers of a queue's items.
-
-    Attributes:
-        waiting: Items that wait for a worker, or for the end of a pause.
-        claimed: Items that a worker has.
-        delayed: Items that are not due yet.
-        dead: Items that were set aside. ``oarlock queue revive`` puts them back.
-    """
-
-    waiting: int
-    claimed: int
-    delayed: int
-    dead: int
+# After a collision, a worker takes one of this many items at random, so that the workers do not collide again.
+_CHOICES = 8
 
 
 class SearchResult(NamedTuple):
     revision: int
-    # The first items without a claim or a pause, without their content.
-    free: list[Record]
+    # The first items without a claim or a pause, without their content. The number is the revision of an ended pause.
+    free: list[tuple[Record, int]]
     # When the next pause or delay ends, in milliseconds since 1970.
     next_due_ms: float
 
@@ -73,9 +58,9 @@ def _delete(key: Data) -> Json:
 
 
 class QueueKeys:
-    def __init__(self, path: Data, attempts: int) -> None:
-        self.path = to_name(path).rstrip("/")
-        self.attempts = int(integer("attempts", attempts, 1, 2**32 - 1))
+    def __init__(self, queue: QueueSettings) -> None:
+        self.path = queue.path
+        self.attempts = queue.attempts
 
     def key(self, part: str, item: str = "") -> str:
         return f"{self.path}/{part}/{item}"
@@ -83,12 +68,10 @@ class QueueKeys:
     def id_of(self, part: str, key: bytes) -> str:
         return to_name(key).removeprefix(self.key(part))
 
-    def put(self, call: Call, payload: Data, priority: int, delay: float, options: _kv.WriteOptions) -> str:
-        integer("priority", priority, 0, 255)
-        delay_ms = int(milliseconds("delay", delay))
+    def put(self, call: Call, payload: Data, priority: int, delay_ms: int, options: _kv.WriteOptions) -> str:
         if delay_ms:
             if options.idempotency_key is not None:
-                raise Invalid("a delayed item cannot have an idempotency_key, because its id depends on the time")
+                raise Invalid("a delayed item can have an idempotency_key only when all members have release 0.6")
             item = f"{unix_ms() + delay_ms:020}-{priority:03}-{os.urandom(8).hex()}"
             _kv.put(call, self.key("delayed", item), payload, options)
             return item
@@ -97,12 +80,6 @@ class QueueKeys:
         if "sequential_key" not in results[0]:
             raise Invalid(f"idempotency_key names another write, which happened at revision {revision_of(response)}")
         return self.id_of("items", get_bytes(results[0], "sequential_key"))
-
-    def stats(self, call: Call) -> QueueStats:
-        parts = ("items", "claims", "delayed", "dead")
-        _, pages = _read(call, [{"range": prefix_range(self.key(part)), "count_only": True} for part in parts])
-        items, claimed, delayed, dead = (get_int(page, "count") for page in pages)
-        return QueueStats(max(items - claimed, 0), claimed, delayed, dead)
 
     def search(self, call: Call) -> SearchResult:
         """Reads pages until one has free items. Its revision is that of the first, so a watch misses nothing."""
@@ -120,17 +97,20 @@ class QueueKeys:
             pauses = {item: due for item, hold in holds.items() if (due := _number(hold.value)) > now_ms}
             next_due_ms = min([next_due_ms, *pauses.values()])
             known = [item for item in items if not after or item <= after]
-            free = [items[item] for item in known if item not in claims and item not in pauses]
+            unclaimed = [item for item in known if item not in claims and item not in pauses]
+            free = [(items[item], holds[item].mod_revision if item in holds else 0) for item in unclaimed]
             if free or not after:
                 return SearchResult(revision, free, next_due_ms)
 
-    def claim(self, item: Record, mark: str, session: int) -> Json:
+    def claim(self, item: Record, hold_revision: int, mark: str, session: int) -> Json:
         name = self.id_of("items", item.key)
         claim = self.key("claims", name)
         is_same_item = {"range": key_range(item.key), "create_revision": str(item.create_revision)}
+        # Another worker may have claimed and failed the item since the search.
+        has_no_new_pause = {"range": key_range(self.key("holds", name)), "mod_revision": str(hold_revision)}
         take = {"put": {"key": encode(claim), "value": encode(mark), "owner": str(session)}}
         return {
-            "compare": [is_same_item, {"range": key_range(claim), "version": "0"}],
+            "compare": [is_same_item, has_no_new_pause, {"range": key_range(claim), "version": "0"}],
             "then": [self._count_attempt(name, 1), take, _delete(self.key("holds", name))],
         }
 
@@ -189,8 +169,102 @@ class QueueKeys:
         return {"update": {"key": encode(self.key("attempts", item)), "add": str(delta)}}
 
     def _note_reason(self, item: str, reason: str) -> Json:
-        text = to_bytes(reason, "reason")[:_REASON_BYTES_MAX].decode(errors="ignore")
-        return _put(self.key("reasons", item), text)
+        return _put(self.key("reasons", item), reason)
+
+
+class KeyItemClaim:
+    """An `ItemClaim`. Every change that may free an item wakes all waiting workers."""
+
+    def __init__(self, queue: QueueSettings, session: Session, mark: str) -> None:
+        self._keys = QueueKeys(queue)
+        self._session = session
+        self._mark = mark
+        self._found = SearchResult(0, [], 0)
+        self._is_contended = False
+        self._item: ClaimedItem | None = None
+        # The id of the item that may be claimed.
+        self._id = ""
+        self.is_open = False
+
+    def take(self, cancelled: Signal) -> ClaimedItem | None:
+        self._found = self._keys.search(self._session.call(cancelled=cancelled))
+        free = self._found.free
+        self._is_contended = bool(free)
+        choices = 1
+        while free and not self._item and not cancelled.is_set:
+            position = min(int(random_between(0, choices)), len(free) - 1)
+            choices = _CHOICES
+            self._item = self._claim(*free.pop(position), cancelled)
+        return self._item
+
+    def wait(self, deadline: float, cancelled: Signal) -> bool:
+        if self._is_contended or now() >= deadline:
+            return self._is_contended
+        keys = self._keys
+        due = now() + (self._found.next_due_ms - unix_ms() + 1) / 1000
+        stream = KeyStream(lambda: self._session.runtime.transport, f"{keys.path}/", self._found.revision)
+        stream.generation = self._session.generation
+        cancelled.subscribe(stream.close)
+        try:
+            with contextlib.suppress(Compacted, StopIteration):
+                while stream.wait(min(deadline, due)):
+                    for event in stream.items.popleft():
+                        parts = ("claims", "holds") if event.deleted else ("items", "delayed")
+                        if to_name(event.key).startswith(tuple(map(keys.key, parts))):
+                            return True
+        finally:
+            cancelled.unsubscribe(stream.close)
+            stream.close()
+        return now() < deadline
+
+    def finish(self, call: Call, how: Json, idempotency_key: bytes) -> bool:
+        item = self._item
+        assert item, "only a claimed item is finished"
+        is_dead = "reject" in how or ("fail" in how and item.attempt >= self._keys.attempts)
+        (fields,) = how.values()
+        if is_dead:
+            operations = self._keys.burial(item.id, item.payload, fields["reason"])
+        elif "fail" in how:
+            operations = self._keys.postponement(item.id, fields["reason"], get_int(fields, "pause_ms"))
+        else:
+            operations = [*fields["ops"], *self._keys.completion(item.id)]
+        call.write("Kv/Txn", {"txn": {"then": operations}}, idempotency_key, [encode_guard(item.guard)])
+        self.is_open = False
+        return is_dead
+
+    def undo(self, call: Call) -> None:
+        if self.is_open:
+            call.write("Kv/Txn", {"txn": self._keys.release(self._id, self._mark)})
+            self.is_open = False
+
+    def _claim(self, record: Record, hold_revision: int, cancelled: Signal) -> ClaimedItem | None:
+        keys = self._keys
+        session = self._session
+        self._id = keys.id_of("items", record.key)
+        self.is_open = True
+        try:
+            txn = keys.claim(record, hold_revision, self._mark, session.id)
+            response = session.write_until_decided("Kv/Txn", {"txn": txn})
+        except (Rejected, Invalid, NotProposed):
+            self.is_open = False
+            raise
+        if not response.get("result", {}).get("succeeded"):
+            self.is_open = False
+            return None
+
+        attempt = int(get_bytes(response["result"]["results"][0], "updated_value"))
+        guard = Guard("key", keys.key("claims", self._id), revision_of(response))
+        content = _kv.get(session.call(cancelled=cancelled), record.key)
+        if content and attempt <= keys.attempts:
+            return ClaimedItem(self._id, content.value, attempt, guard, session)
+
+        # Somebody has deleted the item, or its last worker has died instead of reporting a failure.
+        reason = f"its worker died in attempt {attempt - 1}"
+        operations = keys.burial(self._id, content.value, reason) if content else keys.completion(self._id)
+        with contextlib.suppress(Fenced):
+            session.call().write("Kv/Txn", {"txn": {"then": operations}}, None, [encode_guard(guard)])
+        self.is_open = False
+        return None
 
 
 def _read(call: Call, ranges: list[Json]) -> tuple[int, list[Json]]:

@@ -1,21 +1,19 @@
-"""The key of a registered instance, which operators may change, too."""
+"""`Registry.Register` by an ephemeral key, and a watch for the changes of operators."""
 
 import collections
-import contextlib
 import dataclasses
-import ipaddress
 from typing import NamedTuple
 
-from ._call import Call
-from ._concurrency import Signal, logger, start_thread
-from ._ephemeral import EphemeralKey
-from ._errors import Error, NotProposed, Rejected, Unknown
-from ._registry import Health, Instance, encode_instance, parse_instance
-from ._runtime import Runtime
-from ._session import ERROR_PAUSE, Session
-from ._types import Record, parse_event, parse_record
-from ._watch import WatchStream
-from ._wire import Data, Json, get_int, key_range
+from .._call import Call
+from .._concurrency import Outcome, Signal, logger, start_thread
+from .._ephemeral import EphemeralKey
+from .._errors import Error, NotProposed, Rejected, Unknown
+from .._registry import Health, Instance, as_draining, encode_instance, parse_instance
+from .._runtime import Runtime
+from .._session import ERROR_PAUSE, Session
+from .._types import Record, parse_event, parse_record
+from .._watch import WatchStream
+from .._wire import Data, Json, get_int, key_range
 
 # Seconds for which a write waits for the watch to report a change. This outlasts a silent member.
 _CATCH_UP_TIMEOUT = 10.0
@@ -91,10 +89,6 @@ class InstanceKey(EphemeralKey):
         self._override: Instance | None = None
         self._is_replaced = False
         self._must_read = False
-        address = self._lowered(self._value).address
-        with contextlib.suppress(ValueError):
-            if ipaddress.ip_address(address).is_unspecified:
-                logger.warning("the address %s is only for listening; register one that others can reach", address)
 
     @property
     def is_registered(self) -> bool:
@@ -102,6 +96,13 @@ class InstanceKey(EphemeralKey):
             session = self._session
             known = self._known
             return bool(not self._end and session and not session.ended.is_set and known and known.owner == session.id)
+
+    def start(self) -> Outcome[None]:
+        self._runtime.attach_work(self)
+        return super().start()
+
+    def client_stopping(self, deadline: float) -> None:
+        self._schedule()
 
     def _stop(self, reason: Error) -> None:
         super()._stop(reason)
@@ -255,7 +256,7 @@ class InstanceKey(EphemeralKey):
 
     def _lowered(self, value: bytes) -> Instance:
         """Returns the instance's own record, with the operator's health if that is worse."""
-        own = parse_instance(Record(self.key, value))
+        own = parse_instance(Record(self.key, as_draining(self.key, value) if self._runtime.stopping.is_set else value))
         assert own, "a registration writes only valid instances"
         override = self._override
         best_first = list(Health)
