@@ -84,3 +84,10 @@ func (c *Client) AgeToken() { c.login.token.Store(&loginToken{text: "old", lifet
 
 // UseToken returns the token for a call, and begins an early login if that is due.
 func (c *Client) UseToken() string { return c.login.current().text }
+
+// BackdateReadiness acts as if the client had been ready for an hour.
+func (c *Client) BackdateReadiness() {
+	c.readiness.mu.Lock()
+	defer c.readiness.mu.Unlock()
+	c.readiness.since = c.readiness.since.Add(-time.Hour)
+}

@@ -63,11 +63,11 @@ func (c *Client) Health() ClientHealth {
 //
 // Check fails at all replicas during an outage of the cluster. As a readiness probe, it would take the whole application down.
 func (h ClientHealth) Check(maxAge time.Duration) error {
-	if h.Session != SessionValid && h.Session != SessionNone {
-		return fmt.Errorf("oarlock: the session is %s", h.Session)
-	}
 	if len(h.EndedWork) > 0 {
 		return h.EndedWork[0]
+	}
+	if h.Session != SessionValid && h.Session != SessionNone {
+		return fmt.Errorf("oarlock: the session is %s", h.Session)
 	}
 	for _, v := range h.Views {
 		if v.Err != nil {

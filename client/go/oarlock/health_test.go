@@ -57,3 +57,39 @@ func TestViewsAgeOnlyDuringAnOutage(t *testing.T) {
 		return client.Health().Check(elapsed) == nil
 	})
 }
+
+func TestOutageDoesNotEndReadiness(t *testing.T) {
+	t.Parallel()
+	client := newTestClient(t, oarlocktest.Start(t).Endpoint, oarlock.Config{})
+	openCache := func() error { return errorOf(client.Cache(t.Context(), "/")) }
+	client.cutOff()
+	opened := inBackground(openCache)
+	oarlocktest.WaitFor(t, "the first connection", func() bool { return client.dials.Load() > 0 })
+	wantEqual(t, client.Ready(), false)
+	client.reconnect()
+	wantError(t, receive(t, opened), nil)
+	wantEqual(t, client.Ready(), true)
+
+	client.cutOff()
+	oarlocktest.WaitFor(t, "an alarm", func() bool { return client.Health().Check(0) != nil })
+	client.BackdateReadiness()
+	opened = inBackground(openCache)
+	dials := client.dials.Load()
+	oarlocktest.WaitFor(t, "failed connections", func() bool { return client.dials.Load() > dials+2 })
+	wantEqual(t, client.Ready(), true)
+
+	client.Close()
+	receive(t, opened)
+	wantEqual(t, client.Ready(), false)
+}
+
+func TestCheckReportsEndedWorkUntilItIsRepeated(t *testing.T) {
+	t.Parallel()
+	client := start(t)
+	wantError(t, client.JoinPool(t.Context(), "pool", "one", idle), oarlock.ErrRejected)
+	wantMessage(t, client.Health().Check(time.Hour), `the instance "one" of pool "pool" has ended`)
+
+	must(0, client.CreatePool(t.Context(), "pool", 1))
+	go client.JoinPool(t.Context(), "pool", "one", idle)
+	oarlocktest.WaitFor(t, "the end of the alarm", func() bool { return client.Health().Check(time.Hour) == nil })
+}

@@ -37,22 +37,31 @@ func startServer(t *testing.T, prepare func(identity []string), flags ...string)
 	peerURL := freeURL()
 	identity := []string{"--name=n1", "--data-dir=" + filepath.Join(t.TempDir(), "data"), "--initial-cluster=n1=" + peerURL}
 	prepare(identity)
+	runServer(t, filepath.Join(os.Getenv("TEST_PROGRAMS"), "oarlockd"), clientURL, peerURL, append(identity, flags...))
+	return clientURL
+}
+
+// runServer returns when a member accepts writes. It runs until stop is called, or the test ends.
+func runServer(t *testing.T, program, clientURL, peerURL string, flags []string) (stop func()) {
 	flags = append(flags, "--listen-client-urls="+clientURL, "--advertise-client-urls="+clientURL,
 		"--listen-peer-urls="+peerURL, "--initial-advertise-peer-urls="+peerURL)
-	command := exec.Command(filepath.Join(os.Getenv("TEST_PROGRAMS"), "oarlockd"), append(identity, flags...)...)
+	command := exec.Command(program, flags...)
 	command.Env = []string{}
 	var messages strings.Builder
 	command.Stderr = &messages
 	must(0, command.Start())
-	t.Cleanup(func() {
+	stop = func() {
 		command.Process.Kill()
 		command.Wait()
+	}
+	t.Cleanup(func() {
+		stop()
 		if t.Failed() {
 			t.Log(&messages)
 		}
 	})
 	must(newTestClient(t, clientURL, oarlock.Config{}).Put(t.Context(), "/ready", nil))
-	return clientURL
+	return stop
 }
 
 func TestWatchThatCannotConnectLogsTheCause(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"oarlock.test/oarlock.git/client/go/oarlock"
+	"oarlock.test/oarlock.git/client/go/oarlocktest"
 )
 
 // publicCalls has a trial for every method that uses the network and takes a context.
@@ -64,6 +65,20 @@ var publicCalls = []struct {
 	}},
 	{"Client.Lead", func(_ context.Context, r *trial) {
 		r.call = func(ctx context.Context) error { return r.client.Lead(ctx, r.name, idle) }
+	}},
+	{"Client.Once", func(ctx context.Context, r *trial) {
+		hasRun := false
+		r.call = func(ctx context.Context) error {
+			return errorOf(r.client.Once(ctx, r.name, "today", func(context.Context, *oarlock.JobRun) error {
+				hasRun = true
+				return nil
+			}))
+		}
+		r.hasHappened = func() bool { return hasRun }
+		// An interruption must neither use up the only attempt, nor keep the lock.
+		r.finish = func() error {
+			return errorOf(r.observer.Once(ctx, r.name, "today", succeed, oarlock.WithRunAttempts(1), oarlock.WithWait(oarlocktest.Timeout)))
+		}
 	}},
 	{"Lock.Proclaim", func(ctx context.Context, r *trial) {
 		lead := must(r.client.Campaign(ctx, r.name, "old"))

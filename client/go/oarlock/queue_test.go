@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,12 +17,13 @@ import (
 	"oarlock.test/oarlock.git/client/go/oarlocktest"
 )
 
-func TestQueue(t *testing.T) {
-	runOnOneCluster(t, map[string]func(*testing.T, *oarlocktest.Cluster, *oarlock.Client){
-		"command line": testQueueWithTheCommandLine, "failures": testFailedItems, "workers": testWorkersCompleteEachItemOnce,
-		"long head": testItemBehindManyClaims, "lost response": testClaimWithALostResponse,
-	})
+// queueTests also run against the previous release.
+var queueTests = map[string]func(*testing.T, *oarlocktest.Cluster, *oarlock.Client){
+	"command line": testQueueWithTheCommandLine, "failures": testFailedItems, "workers": testWorkersCompleteEachItemOnce,
+	"long head": testItemBehindManyClaims, "lost response": testClaimWithALostResponse,
 }
+
+func TestQueue(t *testing.T) { runOnOneCluster(t, queueTests) }
 
 func testQueueWithTheCommandLine(t *testing.T, cluster *oarlocktest.Cluster, client *oarlock.Client) {
 	ctx := t.Context()
@@ -113,14 +115,16 @@ func testItemBehindManyClaims(t *testing.T, _ *oarlocktest.Cluster, client *oarl
 	wantEqual(t, string(must(queue.TryClaim(t.Context())).Payload), "last")
 }
 
-// cancelAfterWrite returns a client that cancels a context when its first transaction with a write has succeeded, and loses the
+// cancelAfterWrite returns a client that cancels a context when its first claim or transaction with a write has succeeded, and loses the
 // response to that.
 func cancelAfterWrite(t *testing.T, cluster *oarlocktest.Cluster) (*testClient, context.Context) {
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
 	lose := func(callCtx context.Context, method string, request, response any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		err := invoke(callCtx, method, request, response, conn, opts...)
-		if txn, _ := request.(*oarlockpb.TxnRequest); err == nil && txn.GetOptions() != nil && ctx.Err() == nil {
+		txn, _ := request.(*oarlockpb.TxnRequest)
+		isWrite := txn.GetOptions() != nil || method == oarlockpb.Queues_Claim_FullMethodName
+		if err == nil && isWrite && ctx.Err() == nil {
 			cancel()
 			return errors.New("lost")
 		}
@@ -133,7 +137,29 @@ func testClaimWithALostResponse(t *testing.T, cluster *oarlocktest.Cluster, clie
 	must(client.Queue("/lost").Put(t.Context(), nil))
 	unlucky, ctx := cancelAfterWrite(t, cluster)
 	wantError(t, errorOf(unlucky.Queue("/lost").Claim(ctx)), context.Canceled)
+	// The end of the session would free the item, too, but cost it an attempt.
+	wantError(t, unlucky.Shutdown(t.Context()), nil)
 	limited, cancel := context.WithTimeout(t.Context(), oarlocktest.Timeout)
 	defer cancel()
 	wantEqual(t, must(client.Queue("/lost").Claim(limited)).Attempt, 1)
+}
+
+func TestWorkerWithAShortDeadlineKeepsItsMemberAndWritesNothing(t *testing.T) {
+	t.Parallel()
+	var claims atomic.Int32
+	count := func(_ context.Context, call oarlock.CallInfo) {
+		if "/"+call.Method == oarlockpb.Queues_Claim_FullMethodName {
+			claims.Add(1)
+		}
+	}
+	client := newTestClient(t, oarlocktest.Start(t).Endpoint, oarlock.Config{Hooks: oarlock.Hooks{Call: count}})
+	must(client.Queue("/empty").TryClaim(t.Context()))
+	failovers := client.log.count("trying the next member")
+
+	// The wait lasts longer than one long poll.
+	ctx, cancel := context.WithTimeout(t.Context(), 6500*time.Millisecond)
+	defer cancel()
+	wantError(t, errorOf(client.Queue("/empty").Claim(ctx)), context.DeadlineExceeded)
+	wantEqual(t, claims.Load(), 2)
+	wantEqual(t, client.log.count("trying the next member"), failovers)
 }

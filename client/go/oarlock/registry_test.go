@@ -9,8 +9,16 @@ import (
 
 const instanceKey = "/oarlock/services/web/one"
 
-func TestClosingAReplacedRegistrationKeepsTheNewOne(t *testing.T) {
-	client := start(t)
+// registryTests also run against the previous release.
+var registryTests = map[string]func(*testing.T, *oarlocktest.Cluster, *oarlock.Client){
+	"successor": testClosingAReplacedRegistrationKeepsTheNewOne, "operator": testSetHealthRespectsTheOperator,
+	"new session": testInstanceIsRegisteredAgainUnderANewSession, "replaced": testReplacedRegistrationReturnsWhenItsKeyIsFree,
+	"shutdown": testShutdownDrainsAnInstance,
+}
+
+func TestRegistry(t *testing.T) { runOnOneCluster(t, registryTests) }
+
+func testClosingAReplacedRegistrationKeepsTheNewOne(t *testing.T, _ *oarlocktest.Cluster, client *oarlock.Client) {
 	ctx := t.Context()
 	first := must(client.Register(ctx, "web", "one", "192.0.2.1", 1))
 	created := must(client.Get(ctx, instanceKey)).CreateRevision
@@ -29,9 +37,7 @@ func TestClosingAReplacedRegistrationKeepsTheNewOne(t *testing.T) {
 	wantError(t, err, oarlock.ErrNotFound)
 }
 
-func TestSetHealthRespectsTheOperator(t *testing.T) {
-	cluster := oarlocktest.Start(t)
-	client := cluster.Client()
+func testSetHealthRespectsTheOperator(t *testing.T, cluster *oarlocktest.Cluster, client *oarlock.Client) {
 	ctx := t.Context()
 	registration := must(client.Register(ctx, "web", "one", "192.0.2.1", 1))
 	for _, step := range []struct{ operator, own, want oarlock.Health }{
@@ -57,8 +63,7 @@ func TestSetHealthRespectsTheOperator(t *testing.T) {
 	wantError(t, err, oarlock.ErrNotFound)
 }
 
-func TestInstanceIsRegisteredAgainUnderANewSession(t *testing.T) {
-	client := start(t)
+func testInstanceIsRegisteredAgainUnderANewSession(t *testing.T, _ *oarlocktest.Cluster, client *oarlock.Client) {
 	ctx := t.Context()
 	must(client.Register(ctx, "web", "one", "192.0.2.1", 1))
 	first := must(client.Get(ctx, instanceKey)).Owner
@@ -69,10 +74,7 @@ func TestInstanceIsRegisteredAgainUnderANewSession(t *testing.T) {
 	})
 }
 
-func TestReplacedRegistrationReturnsWhenItsKeyIsFree(t *testing.T) {
-	t.Parallel()
-	cluster := oarlocktest.Start(t)
-	client := cluster.Client()
+func testReplacedRegistrationReturnsWhenItsKeyIsFree(t *testing.T, cluster *oarlocktest.Cluster, client *oarlock.Client) {
 	ctx := t.Context()
 	first := must(client.Register(ctx, "web", "one", "192.0.2.1", 1))
 	service := must(client.Resolve(ctx, "web"))
@@ -93,4 +95,23 @@ func TestReplacedRegistrationReturnsWhenItsKeyIsFree(t *testing.T) {
 	}
 	cluster.Run("service", "deregister", "web", "one")
 	wantError(t, first.SetHealth(ctx, oarlock.HealthPassing, ""), oarlock.ErrNotFound)
+}
+
+func testShutdownDrainsAnInstance(t *testing.T, cluster *oarlocktest.Cluster, client *oarlock.Client) {
+	ctx := t.Context()
+	registration := must(client.Register(ctx, "shop", "one", "192.0.2.1", 1))
+	must(client.Register(ctx, "shop", "two", "192.0.2.1", 2, oarlock.WithHealth(oarlock.HealthCritical)))
+	service := must(cluster.Client().Resolve(ctx, "shop"))
+	lock := must(client.Lock(ctx, "shop"))
+
+	closed := inBackground(func() error { return client.Shutdown(ctx) })
+	oarlocktest.WaitFor(t, "a draining instance", func() bool { return service.All()[0].Health == oarlock.HealthDraining })
+	must(0, registration.SetHealth(ctx, oarlock.HealthPassing, ""))
+	all := must(client.Resolve(ctx, "shop")).All()
+	wantEqual(t, [2]oarlock.Health{all[0].Health, all[1].Health}, [2]oarlock.Health{oarlock.HealthDraining, oarlock.HealthCritical})
+
+	lock.Release()
+	wantError(t, receive(t, closed), nil)
+	oarlocktest.WaitFor(t, "the deregistration", func() bool { return len(service.All()) == 0 })
+	wantEqual(t, len(service.Expired()), 0)
 }

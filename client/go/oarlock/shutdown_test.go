@@ -193,3 +193,45 @@ func TestLeadCampaignsAgain(t *testing.T) {
 		t.Error("the leader has not resigned")
 	}
 }
+
+func TestHandOver(t *testing.T) {
+	runOnOneCluster(t, map[string]func(*testing.T, *oarlocktest.Cluster, *oarlock.Client){
+		"ready successor": testShutdownHandsShardsOver, "slow successor": testShutdownLeavesTimeToStopShards,
+	})
+}
+
+// joinWithSuccessor gives the client the only shard of a pool, and lets another instance join that prepares with the function.
+func joinWithSuccessor(t *testing.T, cluster *oarlocktest.Cluster, client *oarlock.Client, pool string, prepare func(context.Context, string) error) {
+	must(0, client.CreatePool(t.Context(), pool, 1))
+	events := make(chan struct{}, 2)
+	go client.JoinPool(t.Context(), pool, "one", func(_ context.Context, shard *oarlock.Shard) error {
+		events <- struct{}{}
+		<-shard.Stopping()
+		return nil
+	})
+	receive(t, events)
+
+	successor := oarlocktest.Connect(t, oarlock.Config{Endpoints: []string{cluster.Endpoint}})
+	go successor.JoinPool(t.Context(), pool, "two", idle, oarlock.WithPrepare(prepare), oarlock.WithOnJoin(func() { events <- struct{}{} }))
+	receive(t, events)
+}
+
+func testShutdownHandsShardsOver(t *testing.T, cluster *oarlocktest.Cluster, client *oarlock.Client) {
+	prepared := make(chan string, 1)
+	joinWithSuccessor(t, cluster, client, "ready", func(_ context.Context, shard string) error {
+		prepared <- shard
+		return nil
+	})
+	wantError(t, client.Shutdown(t.Context()), nil)
+	wantEqual(t, len(prepared), 1)
+}
+
+func testShutdownLeavesTimeToStopShards(t *testing.T, cluster *oarlocktest.Cluster, client *oarlock.Client) {
+	joinWithSuccessor(t, cluster, client, "slow", func(ctx context.Context, _ string) error {
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
+	defer cancel()
+	wantError(t, client.Shutdown(ctx), nil)
+}
