@@ -3,13 +3,18 @@
 import threading
 import time
 import unittest
+from typing import Any
+from unittest import mock
 
 from members import DEFAULT_ELECTIONS, SteadyCluster, wait_until
 
 import oarlock
+from oarlock import _transport
 from oarlock._errors import from_details, is_paused
+from oarlock._http import Connection
+from oarlock._requests import Attempt
 
-from .support import PROGRAMS, TIMEOUT, OutageTest, run_python
+from .support import PROGRAMS, TIMEOUT, ClientTest, OutageTest, run_python
 
 COUNT_CONNECTIONS = f"""
 import os, resource, signal, sys, time
@@ -70,6 +75,43 @@ class MinorityTest(unittest.TestCase):
         wait_until(lambda: client.health().is_ready(), "readiness")
         caches[0].close()
         self.assertEqual(len(client.health().views), 19)
+
+
+class BalancerTest(ClientTest):
+    """Behind a load balancer, each connection may lead to another member, and one of them is frozen."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.client = self.enterContext(oarlock.Client(self.endpoint(), timeout=TIMEOUT, discover=False))
+        self.client.lock(self.name)
+        self.runtime = self.client._core.runtime()
+
+    def wait_for_keep_alive(self) -> None:
+        session = self.runtime.session()
+        before = session.valid_until
+        wait_until(lambda: session.valid_until > before or session.ended.is_set, "a keep-alive")
+        self.assertFalse(session.ended.is_set)
+
+    def test_failure_of_another_connection_spares_that_of_the_keep_alives(self) -> None:
+        transport = self.runtime.transport
+        with mock.patch.object(Connection, "connect", side_effect=TimeoutError):
+            transport.failed(transport.members.current, oarlock.Unknown("a stream is silent"))
+            self.wait_for_keep_alive()
+
+    def test_keep_alive_follows_identify_on_its_connection(self) -> None:
+        exchange = _transport._exchange_on
+        working: set[Connection] = set()
+
+        def freeze_others(connection: Connection, attempt: Attempt, method: str, request: Any) -> Any:
+            if method == "Identity/Identify":
+                working.add(connection)
+            elif connection not in working:
+                self.runtime.closed.wait(TIMEOUT)
+                raise oarlock.Unknown("the member is frozen")
+            return exchange(connection, attempt, method, request)
+
+        with mock.patch.object(_transport, "_exchange_on", freeze_others):
+            self.wait_for_keep_alive()
 
 
 class PauseTest(unittest.TestCase):

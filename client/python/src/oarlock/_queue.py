@@ -24,9 +24,9 @@ from ._wire import Data, integer, milliseconds, to_bytes
 
 
 class BaseQueue:
-    def __init__(self, core: Core, settings: QueueSettings) -> None:
+    def __init__(self, core: Core, keys: QueueSettings) -> None:
         self._core = core
-        self._settings = settings
+        self._settings = keys
 
     def __repr__(self) -> str:
         return f"<{type(self).__module__}.Queue {self._settings.path!r}>"
