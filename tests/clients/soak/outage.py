@@ -74,9 +74,8 @@ async def live_through_outage(play: Play, seconds: float) -> list[str]:
         await asyncio.sleep(seconds)
         stopped_until = seconds_now()
         await play.together("starts again", lambda: play.cluster.found(members))
-        returned_at = seconds_now()
         await until_work_resumes(application, stopped_until)
-        resumed_after = seconds_now() - returned_at
+        resumed_after = seconds_now() - stopped_until
 
     await play.put("/config/limit", "new")
     for actor in actors:
@@ -87,7 +86,7 @@ async def live_through_outage(play: Play, seconds: float) -> list[str]:
     probing.cancel()
     await application.shut_down()
 
-    print(f"{play.driver}: {dict(probes.counts)}; all work had resumed {resumed_after:.1f} s after the members", flush=True)
+    print(f"{play.driver}: {dict(probes.counts)}; all work had resumed {resumed_after:.1f} s after the members' start", flush=True)
     expect(probes.counts["unready"] == 0, "no instance becomes unready")
     expect(probes.counts["alarms"] > 0, "the check for alarms reports the outage")
     return list(check_nothing_lost(application.works(), application.due_work()))

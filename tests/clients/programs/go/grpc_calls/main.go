@@ -28,7 +28,8 @@ const (
 )
 
 func main() {
-	servers := must(oarlock.NewClient(oarlock.Config{Endpoints: strings.Split(os.Args[1], ",")}))
+	// With discovery, the servers would find the members past the proxies that cut them off.
+	servers := must(oarlock.NewClient(oarlock.Config{Endpoints: strings.Split(os.Args[1], ","), DisableDiscovery: true}))
 	serve(servers, "one")
 	serve(servers, "two")
 
