@@ -9,7 +9,7 @@ const MEMBERSHIP_CHANGE: &str = ".oarlock.internal.peer.AdminForward.what.change
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let public = [
         "types", "kv", "session", "watch", "cluster", "auth", "lock", "pool", "archive", "site", "doctor",
-        "znode", "queue", "registry", "job",
+        "znode", "queue", "registry", "job", "features",
     ]
     .map(|name| format!("oarlock/v1/{name}.proto"));
     let internal = ["log", "peer", "migration"].map(|name| format!("oarlock/internal/{name}.proto"));

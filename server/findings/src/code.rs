@@ -110,6 +110,7 @@ codes! {
     UnknownCalls = "unknown-calls", AtRisk, "Calls with an unknown outcome wait for an operator";
     SetAside = "set-aside", AtRisk, "Requests of a replicated service are set aside";
     JobOverdue = "job-overdue", AtRisk, "A job has not succeeded in the expected time";
+    ShardsUnowned = "shards-unowned", AtRisk, "A pool has shards that none of its running instances can take";
     SiteBehind = "site-behind", AtRisk, "A following site is behind";
     SiteRemoved = "site-removed", AtRisk, "Members that a failover has removed have not returned";
     SiteVotes = "site-votes", AtRisk, "A following site has voting members";

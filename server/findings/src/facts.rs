@@ -294,8 +294,21 @@ pub struct RecordFacts {
     pub stuck_work: Vec<StuckWork>,
     /// Jobs that have had a problem, or must succeed regularly.
     pub jobs: Vec<JobFacts>,
+    /// Pools with running instances, and with shards that none of them can take.
+    pub blocked_pools: Vec<BlockedPool>,
     /// Records that were not read.
     pub unchecked: Vec<UncheckedPart>,
+}
+
+/// A pool whose shards stay without an owner although instances run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BlockedPool {
+    /// Name of the pool; `None` if the reader may not see it.
+    pub name: Option<String>,
+    /// Number of shards that no instance can take.
+    pub shards: u64,
+    /// True if an instance is active, so that only pins keep the shards from it.
+    pub has_active_member: bool,
 }
 
 /// Status of a job of `oarlock once`. Times are milliseconds since 1970.

@@ -28,9 +28,9 @@ mod wording;
 pub use code::{FindingCode, OLD_CLIENTS_SUBJECT, Severity};
 pub use diagnosis::{COUNTS_AFTER_MS, Diagnosis, Finding, FindingTimer};
 pub use facts::{
-    ArchiveFacts, CertificateFacts, ClientCertificateFacts, ClusterFacts, FormerMemberFacts, HISTORY_MS,
-    JobFacts, MemberAnswer, MemberFacts, ObservedMember, RecordFacts, SiteFacts, StuckKind, StuckWork,
-    TrustFacts, UncheckedPart,
+    ArchiveFacts, BlockedPool, CertificateFacts, ClientCertificateFacts, ClusterFacts, FormerMemberFacts,
+    HISTORY_MS, JobFacts, MemberAnswer, MemberFacts, ObservedMember, RecordFacts, SiteFacts, StuckKind,
+    StuckWork, TrustFacts, UncheckedPart,
 };
 pub use halt::HaltFacts;
 pub use identity::{AccusationGround, IdentityConflict, overrule_command};

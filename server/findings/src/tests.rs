@@ -283,6 +283,8 @@ rules! {
         c.records.jobs = vec![JobFacts { due_ms: Some(c.now_ms - 20_000), ..JobFacts::default() }];
         c.records.age_ms = 20_000;
     } => [];
+    a_pool_has_no_instance_for_its_shards: 3, |c| c.records.blocked_pools = vec![BlockedPool { shards: 8, ..BlockedPool::default() }]
+        => ["shards-unowned pools"];
     a_job_has_failed: 3, |c| c.records.jobs = vec![JobFacts { problem: Some("no".into()), ..JobFacts::default() }]
         => ["job-failing jobs"];
     a_job_failed_long_ago: 3, |c| {

@@ -35,6 +35,7 @@ enum Step {
     Do(PoolOp),
     /// An instance leaves, under its own session or under another one.
     Leave(Bytes, Bytes, bool),
+    Depart(Bytes, Bytes, bool),
     Ready(Bytes, Bytes, Vec<Bytes>, bool),
     /// An instance releases its shards, up to a number; the epoch of the last one may be wrong.
     Release(Bytes, Bytes, usize, bool),
@@ -164,6 +165,7 @@ fn act() -> impl Strategy<Value = Step> {
         3 => session().prop_map(Step::Expire),
         35 => operation().prop_map(Step::Do),
         1 => (pool(), instance(), other()).prop_map(|(pool, who, other)| Step::Leave(pool, who, other)),
+        3 => (pool(), instance(), other()).prop_map(|(pool, who, other)| Step::Depart(pool, who, other)),
         10 => (pool(), instance(), shards(), other())
             .prop_map(|(pool, who, shards, other)| Step::Ready(pool, who, shards, other)),
         8 => (pool(), instance(), 1..3_usize, other())
@@ -225,6 +227,10 @@ impl Story {
             Step::Leave(pool, instance, other) => {
                 let session = self.session(&pool, &instance, other);
                 self.execute(PoolOp::Leave { pool, instance, session });
+            }
+            Step::Depart(pool, instance, other) => {
+                let session = self.session(&pool, &instance, other);
+                self.execute(PoolOp::Depart { pool, instance, session });
             }
             Step::Ready(pool, instance, shards, other) => {
                 let session = self.session(&pool, &instance, other);

@@ -133,6 +133,11 @@ pub enum Gate {
     CurrentMembers,
     /// Links to large values that have the hash of their record.
     HashedLinks,
+    /// Drains of pool members that end with their sessions.
+    Departures,
+    /// Calls for queues, registrations, jobs and leaders. They need no new command, but a client must find them at
+    /// every member.
+    ComposedCalls,
 }
 
 impl Gate {
@@ -171,6 +176,7 @@ impl Gate {
             | Self::SessionOrigin
             | Self::ValuesStoredOnce => ReleaseLevel(5),
             Self::LostLogins | Self::HashedLinks | Self::CurrentMembers => ReleaseLevel(6),
+            Self::Departures | Self::ComposedCalls => ReleaseLevel(6),
         }
     }
 
@@ -211,6 +217,8 @@ impl Gate {
             Self::HashedLinks => "a large value that is replaced without being read",
             Self::LostLogins => "the end of logins from a lost history",
             Self::CurrentMembers => "a member that sends its clients away while it is behind",
+            Self::Departures => "a departure from a pool",
+            Self::ComposedCalls => "a call for queues, registrations, jobs or leaders",
             Self::AnchoredRecovery => "a recovery that begins with a pause",
         }
     }

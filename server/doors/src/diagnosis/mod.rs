@@ -10,6 +10,7 @@
 //! | `peers` | the facts of the other members |
 //! | `survey` | one round of questions, and the facts from this member's state |
 //! | `records` | facts from the records of quotas, transactions, services and shims |
+//! | `pools` | shards that no instance can take |
 //! | `visibility` | removes the facts that a caller may not see |
 
 mod archives;
@@ -17,6 +18,7 @@ mod clients;
 mod crashes;
 mod own_facts;
 mod peers;
+mod pools;
 mod records;
 mod recurring;
 mod survey;

@@ -37,8 +37,8 @@ const BYTES_MAX: u64 = 2 << 20;
 const JOB_TEXT_CHARACTERS_MAX: usize = 200;
 /// Each read, record and byte lengthens the pause before the next scan, by about 100 times its processor time. The
 /// elapsed time would not do, because it also grows when the member is busy with other work.
-const PAUSE_PER_READ: Duration = Duration::from_millis(5);
-const PAUSE_PER_RECORD: Duration = Duration::from_micros(300);
+pub(super) const PAUSE_PER_READ: Duration = Duration::from_millis(5);
+pub(super) const PAUSE_PER_RECORD: Duration = Duration::from_micros(300);
 const PAUSE_PER_BYTE: Duration = Duration::from_nanos(200);
 
 // The fields of the records that matter here. Times are microseconds since 1970.
@@ -110,6 +110,7 @@ pub(super) async fn read(handle: &Handle) -> Result<(RecordFacts, Duration), Ref
         scan.shim(&root).await?;
     }
     scan.jobs().await?;
+    scan.pause += super::pools::read(handle, &mut scan.facts).await?;
     Ok((scan.facts, scan.pause))
 }
 

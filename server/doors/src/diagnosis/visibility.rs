@@ -22,7 +22,7 @@ pub(super) async fn restrict(
     let Some(user) = caller.name().filter(|_| handle.auth_enabled()) else { return Ok(()) };
     for prefix in PREFIXES {
         let range = KeyRange::prefix(prefix.as_bytes());
-        let reading = reading_roles(handle, user, &range).await?;
+        let reading = reading_roles(handle, user, ResourceKind::Key, &range).await?;
         if reading.iter().any(|role| role == ROOT_ROLE) {
             return Ok(());
         }
@@ -40,13 +40,19 @@ pub(super) async fn restrict(
         }
     }
     // That a job fails is no secret: `/metrics` has it.
-    if reading_roles(handle, user, &KeyRange::prefix(JOBS_PREFIX.as_bytes())).await?.is_empty() {
+    if reading_roles(handle, user, ResourceKind::Key, &KeyRange::prefix(JOBS_PREFIX.as_bytes()))
+        .await?
+        .is_empty()
+    {
         for job in &mut facts.jobs {
             job.name = None;
             job.problem = job.problem.take().map(|_| {
                 format!("its name and the cause are shown only to those who may read {JOBS_PREFIX}")
             });
         }
+    }
+    if reading_roles(handle, user, ResourceKind::Pool, &KeyRange::prefix(b"")).await?.is_empty() {
+        facts.blocked_pools.iter_mut().for_each(|pool| pool.name = None);
     }
     // The number of full quotas is no secret: `/metrics` has it.
     if !facts.full_quotas.is_empty() {
@@ -56,9 +62,14 @@ pub(super) async fn restrict(
     Ok(())
 }
 
-/// Returns the roles with which a user may read all keys of a range.
-async fn reading_roles(handle: &Handle, user: &str, range: &KeyRange) -> Result<Vec<String>, Refusal> {
-    let explain = AuthQuery::Explain { user: user.to_owned(), kind: ResourceKind::Key, range: range.clone() };
+/// Returns the roles with which a user may read everything of a kind in a range.
+async fn reading_roles(
+    handle: &Handle,
+    user: &str,
+    kind: ResourceKind,
+    range: &KeyRange,
+) -> Result<Vec<String>, Refusal> {
+    let explain = AuthQuery::Explain { user: user.to_owned(), kind, range: range.clone() };
     Ok(match read_state(handle, Query::Auth(explain)).await? {
         QueryReply::Auth(AuthReply::Explanation(explanation)) => explanation.reading,
         _ => Vec::new(),

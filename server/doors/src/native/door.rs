@@ -154,6 +154,11 @@ impl NativeDoor {
         })
     }
 
+    /// Returns the access for the server's own requests.
+    pub fn as_server(&self) -> Arc<Self> {
+        Arc::new(Self { caller: Caller::Server, ..self.clone() })
+    }
+
     /// Returns the caller of a request with this metadata.
     ///
     /// # Errors

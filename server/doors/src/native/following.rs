@@ -1,4 +1,4 @@
-//! Streams that tell a client the state of its session's claims or shards: first all of it, and then each change.
+//! Streams that tell a client the state of its claims, its shards or an election: first all of it, then each change.
 //!
 //! Such a stream reads the state, and watches its events from the next revision on. If events are lost, it reads the
 //! state again. It shows that it works with a message without changes, but only while the member reaches a majority. So
@@ -50,10 +50,10 @@ pub trait FollowedState: Send + 'static {
     fn apply(&mut self, events: Vec<Event>) -> Option<Self::Message>;
 }
 
-/// Starts a stream, which ends with `session`.
+/// Starts a stream, which ends with `session` if it has one.
 pub fn begin<F: FollowedState>(
     door: Arc<NativeDoor>,
-    session: SessionId,
+    session: Option<SessionId>,
     state: F,
 ) -> StateStream<F::Message> {
     let follower = StateFollower { door, session, state, feed: None, charge: None, check_at: Instant::now() };
@@ -65,7 +65,7 @@ pub fn begin<F: FollowedState>(
 
 struct StateFollower<F> {
     door: Arc<NativeDoor>,
-    session: SessionId,
+    session: Option<SessionId>,
     state: F,
     /// Watch of the changes since the last message; `None` if the client needs the whole state.
     feed: Option<Feed>,
@@ -135,8 +135,8 @@ impl<F: FollowedState> StateFollower<F> {
     }
 }
 
-fn ends_session(event: &Event, session: SessionId) -> bool {
-    event.session == session && event.cause != Cause::Request
+fn ends_session(event: &Event, session: Option<SessionId>) -> bool {
+    Some(event.session) == session && event.cause != Cause::Request
 }
 
 /// Reads a session linearizably. Returns the revision that was read.
@@ -147,12 +147,20 @@ pub async fn read_session(door: &NativeDoor, session: SessionId) -> Result<Revis
     Ok(Revision(header.revision))
 }
 
-/// Waits until `time`, and then until the majority confirms that the session lives.
+/// Waits until `time`, and then until the majority confirms that the session lives, or just answers if there is none.
 ///
 /// # Errors
 /// The session has ended, or the caller may no longer read it.
-async fn check_session(door: &NativeDoor, session: SessionId, time: Instant) -> Result<(), v1::Error> {
+async fn check_session(
+    door: &NativeDoor,
+    session: Option<SessionId>,
+    time: Instant,
+) -> Result<(), v1::Error> {
     tokio::time::sleep_until(time).await;
+    let Some(session) = session else {
+        wait_for_majority(door).await;
+        return Ok(());
+    };
     loop {
         match read_session(door, session).await {
             Ok(_) => return Ok(()),
@@ -165,6 +173,10 @@ async fn check_session(door: &NativeDoor, session: SessionId, time: Instant) -> 
 /// Waits for the time of the next heartbeat, and then until the member reaches the majority.
 pub async fn next_heartbeat(door: &NativeDoor) {
     tokio::time::sleep(HEARTBEAT).await;
+    wait_for_majority(door).await;
+}
+
+async fn wait_for_majority(door: &NativeDoor) {
     while !door.reaches_majority().await {
         tokio::time::sleep(RETRY_PAUSE).await;
     }

@@ -32,6 +32,12 @@ pub static APPLICATION_API: JsonApi = JsonApi {
         Pools: Create, SetPolicy, Delete, AddShards, RemoveShards, Join, Leave, Ready, Release, Report,
             SetMemberState, Pin, SetWeights, Pause, Move, Force, List, Describe, DescribeShard, Explain, Plan, Route,
             FollowMember;
+        Departures: Depart;
+        Leaders: FollowLeader;
+        Queues: Put, Claim, Wait, Finish;
+        Registry: Register, Deregister;
+        Jobs: Begin, End;
+        Features: Get;
         Auth: Login;
         Cluster: ListMembers;
         Identity: Identify;

@@ -5,6 +5,7 @@
 //!
 //! Modules in reading order: [`door`], [`convert`], [`errors`], [`subjects`]; [`calls`], the most frequent calls; the
 //! unary services [`kv`], [`session`], [`locks`], [`pools`], [`cluster`], [`sites`], [`maintenance`], [`doctor`] and [`auth`];
+//! the services `queues`, `registry` and `jobs`, which are `composed` of reads and transactions;
 //! then the streams: [`stream`] and [`frames`], which receive and send on a session stream, [`attach`], [`watch`],
 //! [`following`] and [`archive`].
 
@@ -15,15 +16,18 @@ pub mod attach;
 pub mod auth;
 pub mod calls;
 pub mod cluster;
+mod composed;
 pub mod convert;
 pub mod doctor;
 pub mod door;
 pub mod errors;
+mod features;
 pub mod following;
 pub mod frames;
 pub mod gateway;
 pub mod identity;
 pub mod invitations;
+mod jobs;
 mod key_reuse;
 pub mod kv;
 pub mod locks;
@@ -31,6 +35,8 @@ pub mod maintenance;
 pub mod ops;
 pub mod pages;
 pub mod pools;
+mod queues;
+mod registry;
 pub mod session;
 pub mod sites;
 pub mod snapshots;
@@ -51,13 +57,22 @@ use auth::AuthService;
 use cluster::ClusterService;
 use doctor::DoctorService;
 use door::{NativeDoor, NativeLimits};
+use features::FeatureService;
 use identity::IdentityService;
+use jobs::JobService;
 use kv::KvService;
 use locks::LockService;
+use locks::leader::LeaderService;
 use maintenance::MaintenanceService;
 use oarlock_proto::v1::archive_server::ArchiveServer;
+use oarlock_proto::v1::departures_server::DeparturesServer;
 use oarlock_proto::v1::doctor_server::DoctorServer;
+use oarlock_proto::v1::features_server::FeaturesServer;
 use oarlock_proto::v1::identity_server::IdentityServer;
+use oarlock_proto::v1::jobs_server::JobsServer;
+use oarlock_proto::v1::leaders_server::LeadersServer;
+use oarlock_proto::v1::queues_server::QueuesServer;
+use oarlock_proto::v1::registry_server::RegistryServer;
 use oarlock_proto::v1::znodes_server::ZnodesServer;
 use oarlock_proto::v1::{
     auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer, locks_server::LocksServer,
@@ -65,6 +80,9 @@ use oarlock_proto::v1::{
     sites_server::SitesServer, watch_server::WatchServer,
 };
 use pools::PoolService;
+use pools::departure::DepartureService;
+use queues::QueueService;
+use registry::RegistryService;
 use session::SessionService;
 use sites::SiteService;
 use std::sync::Arc;
@@ -103,6 +121,11 @@ pub fn routes(door: Arc<NativeDoor>) -> Result<(Routes, HealthReporter), tonic_r
     add_service::<WatchServer<_>, _>(&mut routes, WatchService::new(door.clone()), limit);
     add_service::<LocksServer<_>, _>(&mut routes, LockService::new(door.clone()), limit);
     add_service::<PoolsServer<_>, _>(&mut routes, PoolService::new(door.clone()), limit);
+    add_service::<LeadersServer<_>, _>(&mut routes, LeaderService(door.clone()), limit);
+    add_service::<DeparturesServer<_>, _>(&mut routes, DepartureService(door.clone()), limit);
+    add_service::<QueuesServer<_>, _>(&mut routes, QueueService::new(door.clone()), limit);
+    add_service::<RegistryServer<_>, _>(&mut routes, RegistryService::new(door.clone()), limit);
+    add_service::<JobsServer<_>, _>(&mut routes, JobService::new(door.clone()), limit);
 
     let limit = Limit::of(request_bytes.max(door.zookeeper().max_request_bytes) + OVERHEAD_BYTES);
     add_service::<ZnodesServer<_>, _>(&mut routes, ZnodeService::new(door.clone()), limit);
@@ -110,6 +133,7 @@ pub fn routes(door: Arc<NativeDoor>) -> Result<(Routes, HealthReporter), tonic_r
     let limit = Limit::of(DEFAULT_MESSAGE_BYTES);
     add_service::<ClusterServer<_>, _>(&mut routes, ClusterService::new(door.clone()), limit);
     add_service::<IdentityServer<_>, _>(&mut routes, IdentityService::new(door.clone()), limit);
+    add_service::<FeaturesServer<_>, _>(&mut routes, FeatureService(door.clone()), limit);
     add_service::<ArchiveServer<_>, _>(&mut routes, ArchiveService::new(door.clone()), limit);
     add_service::<SitesServer<_>, _>(&mut routes, SiteService::new(door.clone()), limit);
     add_service::<DoctorServer<_>, _>(&mut routes, DoctorService::new(door.clone()), limit);

@@ -41,8 +41,11 @@ fn purpose(path: &str) -> Option<StreamPurpose> {
         | "/v3electionpb.Election/Observe"
         | "/oarlock.v1.Locks/FollowSession"
         | "/oarlock.v1.Pools/FollowMember"
+        | "/oarlock.v1.Queues/Wait"
         | "/oarlock.v1.Sites/WaitUntilCovered" => Some(StreamPurpose::Grant),
-        "/oarlock.v1.Pools/Route" | "/oarlock.v1.Watch/Watch" => Some(StreamPurpose::Watch),
+        "/oarlock.v1.Leaders/FollowLeader" | "/oarlock.v1.Pools/Route" | "/oarlock.v1.Watch/Watch" => {
+            Some(StreamPurpose::Watch)
+        }
         "/etcdserverpb.Watch/Watch" => Some(StreamPurpose::EtcdWatch),
         "/oarlock.v1.Archive/FollowLog" => Some(StreamPurpose::Copy),
         _ => None,

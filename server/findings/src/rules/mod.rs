@@ -6,6 +6,7 @@ mod connections;
 mod jobs;
 mod member;
 mod memory;
+mod pools;
 mod recurring;
 mod setup;
 mod sites;
@@ -33,6 +34,7 @@ pub(crate) fn findings(facts: &ClusterFacts) -> Vec<Finding> {
         sites::findings,
         work::findings,
         jobs::findings,
+        pools::findings,
         setup::findings,
         zookeeper::findings,
     ];

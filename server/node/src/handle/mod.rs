@@ -57,6 +57,7 @@ struct HandleShared {
     next_conn: AtomicU64,
     auth_enabled: AtomicBool,
     follows_etcd: AtomicBool,
+    release_level: AtomicU32,
     cluster: Mutex<Arc<ClusterView>>,
     /// Revision of the state after the last round.
     revision: AtomicU64,
@@ -100,6 +101,7 @@ impl Handle {
             next_conn: AtomicU64::new(SINGLE_CALLS + 1),
             auth_enabled: AtomicBool::new(false),
             follows_etcd: AtomicBool::new(false),
+            release_level: AtomicU32::new(0),
             cluster: Mutex::default(),
             revision: AtomicU64::new(0),
             log_time_ms: AtomicU64::new(0),

@@ -4,6 +4,7 @@ use super::Handle;
 use crate::cluster_view::ClusterView;
 use crate::request::{MemberStatus, RaftRole};
 use oarlock_state::auth::AuthSettings;
+use oarlock_types::level::ReleaseLevel;
 use oarlock_types::{MemberId, Revision};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, MutexGuard};
@@ -34,6 +35,11 @@ impl Handle {
     /// Returns true if the cluster follows etcd, as of the last entry that this member has applied. Costs nothing.
     pub fn follows_etcd(&self) -> bool {
         self.shared.follows_etcd.load(Relaxed)
+    }
+
+    /// Returns the release level, as of the last entry that this member has applied. Costs nothing.
+    pub fn release_level(&self) -> ReleaseLevel {
+        ReleaseLevel(self.shared.release_level.load(Relaxed))
     }
 
     /// Returns the settings of authentication, as of the last entry that this member has applied.
@@ -76,6 +82,7 @@ impl Handle {
         let (members, conditions) = (cluster.members.clone(), cluster.conditions.clone());
         *slot = Arc::new(MemberStatus { members, conditions, ..MemberStatus::clone(&slot) });
         self.shared.follows_etcd.store(cluster.conditions.follows_etcd(), Relaxed);
+        self.shared.release_level.store(cluster.level.get(), Relaxed);
         let enabled = cluster.auth.enabled;
         *self.cluster_slot() = cluster;
         self.shared.auth_enabled.store(enabled, Relaxed);

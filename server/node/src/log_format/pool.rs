@@ -21,6 +21,7 @@
 //! | 16 | force | `shard` |
 //! | 17 | assign | `basis`, `steps` |
 //! | 18 | elapse | none |
+//! | 19 | depart | `instance`, `session` |
 
 use super::{FormatError, FormatResult, required};
 use bytes::Bytes;
@@ -48,6 +49,7 @@ const MOVE: u32 = 15;
 const FORCE: u32 = 16;
 const ASSIGN: u32 = 17;
 const ELAPSE: u32 = 18;
+const DEPART: u32 = 19;
 
 pub(super) fn to_proto(op: &PoolOp) -> pb::Pool {
     match op {
@@ -75,6 +77,7 @@ pub(super) fn to_proto(op: &PoolOp) -> pb::Pool {
             ..by_instance(JOIN, pool, &join.instance, join.session)
         },
         PoolOp::Leave { pool, instance, session } => by_instance(LEAVE, pool, instance, *session),
+        PoolOp::Depart { pool, instance, session } => by_instance(DEPART, pool, instance, *session),
         PoolOp::Ready { pool, instance, session, shards } => pb::Pool {
             shards: shards.iter().map(named).collect(),
             ..by_instance(READY, pool, instance, *session)
@@ -162,7 +165,8 @@ pub(super) fn from_proto(op: pb::Pool) -> FormatResult<PoolOp> {
             steps: op.steps.into_iter().map(step_from_proto).collect::<FormatResult<_>>()?,
         },
         ELAPSE => PoolOp::Elapse,
-        0 | 19.. => {
+        DEPART => PoolOp::Depart { pool, instance, session },
+        0 | 20.. => {
             return Err(FormatError::Unknown { what: "an operation of a pool", number: kind.into() });
         }
     })

@@ -11,6 +11,7 @@ use oarlock_types::EntryStamp;
 use oarlock_types::command::{
     ClusterMember, CompareOp, InvitationEffect, KeyRange, KvOp, KvPut, KvTxn, Update,
 };
+use oarlock_types::pool::PoolOp;
 use oarlock_types::site::{SiteId, SiteRecord, Timeline, TimelineBreak};
 use oarlock_types::tree::{CreateZnode, TreeOp, ZnodeKind};
 use oarlock_types::{Caller, Command, Index, MemberId, Proposal, ProposalId, RequestId, Revision, SessionId};
@@ -47,6 +48,10 @@ fn membership() -> MembershipProposal {
     }
 }
 
+fn departure() -> Proposal {
+    proposal(Command::Pool(PoolOp::Depart { pool: "p".into(), instance: "x".into(), session: SessionId(4) }))
+}
+
 /// Expected content of `pinned.txt`.
 fn page() -> String {
     let mut lines = vec![("guarded put", encode_batch(EntryStamp::single(1000), &[guarded_put()]))];
@@ -79,6 +84,7 @@ fn page() -> String {
     for (name, command) in znode_additions() {
         lines.push((name, encode_batch(EntryStamp::single(1000), &[proposal(command)])));
     }
+    lines.push(("depart", encode_batch(EntryStamp::single(1000), &[departure()])));
     lines.iter().map(|(name, bytes)| format!("{name}: {}\n", hex(bytes))).collect()
 }
 
@@ -92,7 +98,7 @@ fn bytes_are_pinned() {
 #[test]
 fn every_command_is_read_back() {
     let mut proposals: Vec<_> = commands().into_iter().map(|(_, command)| proposal(command)).collect();
-    proposals.push(guarded_put());
+    proposals.extend([guarded_put(), departure()]);
     proposals.extend(additions().into_iter().chain(site_samples()).map(|(_, proposal)| proposal));
     proposals.extend(etcd_move_samples().map(|(_, proposal)| proposal));
     proposals.extend(znode_additions().map(|(_, command)| proposal(command)));

@@ -10,6 +10,7 @@ use crate::pool::records::{PoolMemberRecord, PoolRecord, ShardRecord};
 use crate::pool::session_end::elapse;
 use bytes::Bytes;
 use oarlock_types::command::Rejection;
+use oarlock_types::level::Gate;
 use oarlock_types::limits::{
     LOCK_DELAY_MS_MAX, POOL_DELAY_MS_MAX, POOL_PAUSE_MS_MAX, POOL_SHARDS_MAX, SECONDARIES_MAX,
     SHARD_NAME_BYTES_MAX, TEXT_BYTES_MAX,
@@ -39,6 +40,7 @@ pub(crate) fn execute(overlay: &mut EntryOverlay<'_>, op: &PoolOp) -> Result<Poo
         | PoolOp::RemoveShards { pool, .. }
         | PoolOp::Join { pool, .. }
         | PoolOp::Leave { pool, .. }
+        | PoolOp::Depart { pool, .. }
         | PoolOp::Ready { pool, .. }
         | PoolOp::Release { pool, .. }
         | PoolOp::Report { pool, .. }
@@ -67,6 +69,7 @@ fn execute_in_pool(editor: &mut PoolEditor<'_, '_>, op: &PoolOp) -> Result<PoolR
         PoolOp::AddShards { shards, .. } => editor.add_shards(shards),
         PoolOp::RemoveShards { shards, .. } => editor.remove_shards(shards),
         PoolOp::Leave { instance, session, .. } => editor.leave(instance, *session),
+        PoolOp::Depart { instance, session, .. } => editor.depart(instance, *session),
         PoolOp::Ready { instance, session, shards, .. } => editor.ready(instance, *session, shards),
         PoolOp::Release { instance, session, shards, .. } => editor.release(instance, *session, shards),
         PoolOp::Report { instance, session, loads, .. } => editor.report(instance, *session, loads),
@@ -239,8 +242,19 @@ impl PoolEditor<'_, '_> {
         let absent = || PoolRejection::MemberNotFound { pool: self.name.clone(), instance: instance.clone() };
         check_instance_name(instance)?;
         let member = self.member(instance).ok_or_else(absent)?;
-        if member.state != state {
-            let new = PoolMemberRecord { state, ..member.clone() };
+
+        // Clients of earlier releases announce their departure in this way.
+        let is_own = member.is_present() && member.session == self.overlay.actor();
+        if is_own
+            && state == PoolMemberState::Draining
+            && self.overlay.counters.level.allows(Gate::Departures)
+        {
+            return self.depart(instance, member.session);
+        }
+
+        // An operator's state outlasts the session, also if it is set during a departure.
+        if member.state != state || member.state_after_session.is_some() {
+            let new = PoolMemberRecord { state, state_after_session: None, ..member.clone() };
             self.set_member(instance, Some(&member), Some(&new));
             self.record_event(PoolEvent::MemberStateSet { instance: instance.clone(), state });
         }

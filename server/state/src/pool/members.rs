@@ -1,4 +1,4 @@
-//! Operations of the members themselves: join, leave, ready, release, report.
+//! Operations of the members themselves: join, depart, leave, ready, release, report.
 
 use crate::pool::editor::{self, PoolEditor};
 use crate::pool::layout::ShardRole;
@@ -50,6 +50,7 @@ impl PoolEditor<'_, '_> {
             address: address.clone(),
             metadata: metadata.clone(),
             state: old.map_or(PoolMemberState::Active, |old| old.state),
+            state_after_session: old.and_then(|old| old.state_after_session),
             joined: old.map_or(Revision(0), |old| old.joined),
             away_until_ms: 0,
             note_ms: 0,
@@ -85,6 +86,19 @@ impl PoolEditor<'_, '_> {
             return Ok(());
         }
         Err(PoolRejection::NotMember { pool: self.name.clone(), instance: instance.clone(), session })
+    }
+
+    /// Drains an instance until its session ends. An instance that drains already stays as it is.
+    pub(super) fn depart(&mut self, instance: &Bytes, session: SessionId) -> Result<(), PoolRejection> {
+        self.check_member(instance, session)?;
+        let state = PoolMemberState::Draining;
+        if let Some(member) = self.member(instance).filter(|member| member.state != state) {
+            let departing =
+                PoolMemberRecord { state, state_after_session: Some(member.state), ..member.clone() };
+            self.set_member(instance, Some(&member), Some(&departing));
+            self.record_event(PoolEvent::MemberStateSet { instance: instance.clone(), state });
+        }
+        Ok(())
     }
 
     /// Ends the membership of an instance.

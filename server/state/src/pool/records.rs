@@ -1,5 +1,6 @@
 //! The records of pools, members and shards.
 
+use crate::codec::outcome::NotStored;
 use crate::codec::{Codec, FieldCodec, RecordReader, RecordWriter, RestOfRecord, impl_codec};
 use bytes::Bytes;
 use oarlock_types::ids::{Revision, SessionId};
@@ -11,6 +12,8 @@ use oarlock_types::pool::{PoolMemberState, PoolPolicy, ShardSet, ZoneSpread};
 
 const POOL_FORMAT: u8 = 1;
 const MEMBER_FORMAT: u8 = 1;
+/// Format of a member that departs, from release level 6 on: its state after the session, and then the usual fields.
+const DEPARTING_MEMBER_FORMAT: u8 = 2;
 const SHARD_FORMAT: u8 = 1;
 /// Length of the time windows in which planned moves are counted, in milliseconds. Each begins with a move.
 const WINDOW_MS: u64 = 60_000;
@@ -170,6 +173,8 @@ pub(super) struct PoolMemberRecord {
     pub(super) address: String,
     pub(super) metadata: Bytes,
     pub(super) state: PoolMemberState,
+    /// State to which a departing member returns when its session ends; `None` unless it departs.
+    pub(super) state_after_session: Option<PoolMemberState>,
     pub(super) joined: Revision,
     /// End of the member's absence; zero while it is present, and `u64::MAX` while shards are withheld for it without a
     /// limit.
@@ -199,16 +204,27 @@ impl PoolMemberRecord {
 
     pub(super) fn encode(&self) -> Bytes {
         let texts = self.zone.len() + self.address.len() + self.metadata.len();
-        self.to_record(MEMBER_FORMAT, 40 + texts)
+        let Some(state) = self.state_after_session else { return self.to_record(MEMBER_FORMAT, 40 + texts) };
+        let mut writer = RecordWriter::new(DEPARTING_MEMBER_FORMAT, 41 + texts);
+        state.write(&mut writer);
+        self.write(&mut writer);
+        writer.finish()
     }
 
     pub(super) fn decode(record: &Bytes) -> Self {
-        Self::of_record("member of a pool", MEMBER_FORMAT, record)
+        const NAME: &str = "member of a pool";
+        if record.first() != Some(&DEPARTING_MEMBER_FORMAT) {
+            return Self::of_record(NAME, MEMBER_FORMAT, record);
+        }
+        let mut reader = RecordReader::new(NAME, DEPARTING_MEMBER_FORMAT, record);
+        let state_after_session = Some(PoolMemberState::read(&mut reader));
+        Self { state_after_session, ..Self::read(&mut reader) }
     }
 }
 
 impl_codec! { struct PoolMemberRecord {
     state, session, capacity, joined, away_until_ms, note_ms, zone, address, metadata as RestOfRecord,
+    state_after_session as NotStored,
 } }
 
 impl_codec! { enum PoolMemberState: "state of a member" { 0 => Active, 1 => Cordoned, 2 => Draining } }
@@ -349,6 +365,7 @@ mod tests {
             address: "a".to_owned(),
             metadata: Bytes::from_static(b"m"),
             state: PoolMemberState::Draining,
+            state_after_session: None,
             joined: Revision(3),
             away_until_ms: 4,
             note_ms: 5,
@@ -358,6 +375,10 @@ mod tests {
             let member = PoolMemberRecord { state, ..member.clone() };
             assert_eq!(PoolMemberRecord::decode(&member.encode()), member);
         }
+
+        let departing = PoolMemberRecord { state_after_session: Some(PoolMemberState::Cordoned), ..member };
+        assert_eq!(departing.encode(), b"\x02\x01\x02\x01\x02\x03\x04\x05\x01z\x01am".as_slice());
+        assert_eq!(PoolMemberRecord::decode(&departing.encode()), departing);
     }
 
     #[test]

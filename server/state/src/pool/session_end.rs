@@ -139,11 +139,16 @@ impl PoolEditor<'_, '_> {
         }
         let away = PoolMemberRecord {
             session: SessionId(0),
+            state: member.state_after_session.unwrap_or(member.state),
+            state_after_session: None,
             away_until_ms: until_ms,
             note_ms: if until_ms == u64::MAX { 0 } else { until_ms },
             ..member.clone()
         };
         self.set_member(instance, Some(member), Some(&away));
+        if let Some(state) = member.state_after_session {
+            self.record_event(PoolEvent::MemberStateSet { instance: instance.clone(), state });
+        }
         self.record_event(PoolEvent::Away { instance: instance.clone(), until_ms });
     }
 

@@ -91,6 +91,7 @@ commands! {
     | Command::Pool(
         PoolOp::SetPolicy { .. }
         | PoolOp::SetMemberState { .. }
+        | PoolOp::Depart { .. }
         | PoolOp::Pin { .. }
         | PoolOp::Move { .. }
         | PoolOp::Force { .. }

@@ -31,6 +31,8 @@ pub struct ModelMember {
     pub session: Option<SessionId>,
     pub zone: String,
     pub state: PoolMemberState,
+    /// State after the end of the session, if the member departs.
+    pub later_state: Option<PoolMemberState>,
     /// End of the member's absence.
     pub until_ms: u64,
 }
@@ -94,6 +96,7 @@ impl Model {
             | PoolOp::RemoveShards { pool, .. }
             | PoolOp::Join { pool, .. }
             | PoolOp::Leave { pool, .. }
+            | PoolOp::Depart { pool, .. }
             | PoolOp::Ready { pool, .. }
             | PoolOp::Release { pool, .. }
             | PoolOp::Report { pool, .. }
@@ -182,6 +185,14 @@ impl Pool {
                 self.drop_plans(instance);
                 self.depart(instance, false, now_ms, revision);
             }
+            PoolOp::Depart { instance, session, .. } => {
+                self.demand_member(instance, *session)?;
+                let member = self.members.get_mut(instance).ok_or(Rejected)?;
+                if member.state != PoolMemberState::Draining {
+                    member.later_state = Some(member.state);
+                    member.state = PoolMemberState::Draining;
+                }
+            }
             PoolOp::Ready { instance, session, shards, .. } => {
                 self.demand_member(instance, *session)?;
                 shards.iter().for_each(|shard| self.ready(instance, shard));
@@ -196,7 +207,9 @@ impl Pool {
             }
             PoolOp::Report { instance, session, .. } => self.demand_member(instance, *session)?,
             PoolOp::SetMemberState { instance, state, .. } => {
-                self.members.get_mut(instance).ok_or(Rejected)?.state = *state;
+                let member = self.members.get_mut(instance).ok_or(Rejected)?;
+                member.state = *state;
+                member.later_state = None;
             }
             PoolOp::Pin { shard, to, .. } => self.shards.get_mut(shard).ok_or(Rejected)?.pin = to.clone(),
             PoolOp::SetWeights { weights, .. } => {
@@ -233,7 +246,8 @@ impl Pool {
         ensure(present.is_none_or(|session| session == join.session))?;
         let state = old.map_or(PoolMemberState::Active, |member| member.state);
         let session = Some(join.session);
-        let member = ModelMember { session, zone: join.zone.clone(), state, until_ms: 0 };
+        let later_state = old.and_then(|member| member.later_state);
+        let member = ModelMember { session, zone: join.zone.clone(), state, later_state, until_ms: 0 };
         self.members.insert(join.instance.clone(), member);
         if present.is_none() {
             self.end_withholding(Some(&join.instance), now_ms, revision);
@@ -361,6 +375,7 @@ impl Pool {
         });
         member.until_ms = ends.chain([now_ms + longest_ms]).max().expect("there is one");
         member.session = None;
+        member.state = member.later_state.take().unwrap_or(member.state);
         if member.until_ms > now_ms {
             self.members.insert(instance.clone(), member);
         }

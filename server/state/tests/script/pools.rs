@@ -41,7 +41,7 @@ pub fn op(verb: &str, words: &mut Words) -> Result<Option<PoolOp>, Fault> {
         "add" => PoolOp::AddShards { pool: words.take()?, shards: weights(words)? },
         "remove" => PoolOp::RemoveShards { pool: words.take()?, shards: rest(words) },
         "join" => PoolOp::Join { pool: words.take()?, join: join(words)? },
-        "leave" | "ready" | "release" | "report" => of_instance(verb, words)?,
+        "depart" | "leave" | "ready" | "release" | "report" => of_instance(verb, words)?,
         "set" => PoolOp::SetMemberState {
             pool: words.take()?,
             instance: words.take()?,
@@ -139,6 +139,7 @@ fn of_instance(verb: &str, words: &mut Words) -> Result<PoolOp, Fault> {
     let (pool, instance) = (words.take()?, words.take()?);
     Ok(match verb {
         "leave" => PoolOp::Leave { pool, instance, session },
+        "depart" => PoolOp::Depart { pool, instance, session },
         "ready" => PoolOp::Ready { pool, instance, session, shards: rest(words) },
         "report" => PoolOp::Report { pool, instance, session, loads: weights(words)? },
         _ => {

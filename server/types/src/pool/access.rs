@@ -11,6 +11,7 @@ impl PoolOp {
         match self {
             Self::Join { pool, join: PoolJoin { session, .. } }
             | Self::Leave { pool, session, .. }
+            | Self::Depart { pool, session, .. }
             | Self::Ready { pool, session, .. }
             | Self::Release { pool, session, .. }
             | Self::Report { pool, session, .. } => vec![write(pool), RequiredRight::SessionOwner(*session)],

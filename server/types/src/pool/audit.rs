@@ -12,7 +12,7 @@ impl PoolOp {
             Self::Delete { force: false, .. } => AuditedOperation::usage("delete_pool"),
             Self::Create { .. } => AuditedOperation::usage("create_pool"),
             Self::Join { .. } => AuditedOperation::usage("join_pool"),
-            Self::Leave { .. } => AuditedOperation::usage("leave_pool"),
+            Self::Leave { .. } | Self::Depart { .. } => AuditedOperation::usage("leave_pool"),
             Self::Ready { .. } | Self::Release { .. } | Self::Report { .. } => {
                 AuditedOperation::usage("take_part_in_pool")
             }
@@ -41,6 +41,7 @@ impl PoolOp {
                 names.text("instance", &join.instance);
             }
             Self::Leave { pool, instance, .. }
+            | Self::Depart { pool, instance, .. }
             | Self::Ready { pool, instance, .. }
             | Self::Release { pool, instance, .. }
             | Self::Report { pool, instance, .. }

@@ -208,6 +208,15 @@ pub enum PoolOp {
         /// Session of the instance.
         session: SessionId,
     },
+    /// Drain an instance until its session ends. Then it has its former state again.
+    Depart {
+        /// The pool.
+        pool: Bytes,
+        /// Name of the instance.
+        instance: Bytes,
+        /// Session of the instance.
+        session: SessionId,
+    },
     /// Report that an instance is ready to own shards that are moving to it, or to serve as their secondary. Shards for
     /// which this is no longer expected are skipped.
     Ready {
@@ -243,7 +252,7 @@ pub enum PoolOp {
         /// skipped, and so are loads that differ from the last one by less than a tenth.
         loads: Vec<(Bytes, u32)>,
     },
-    /// Set the state of a member.
+    /// Set the state of a member. A drain that is written in the member's own session is a [`Depart`](Self::Depart).
     SetMemberState {
         /// The pool.
         pool: Bytes,
@@ -313,9 +322,9 @@ pub enum PoolOp {
 }
 
 impl PoolOp {
-    /// Gate that must be open before this operation may be proposed. There is none so far.
+    /// Gate that must be open before this operation may be proposed.
     pub fn gate(&self) -> Option<Gate> {
-        None
+        matches!(self, Self::Depart { .. }).then_some(Gate::Departures)
     }
 
     /// Returns whether the operation does nothing but release what its caller holds.
@@ -347,6 +356,7 @@ impl PoolOp {
             | Self::Delete { .. }
             | Self::RemoveShards { .. }
             | Self::Leave { .. }
+            | Self::Depart { .. }
             | Self::Ready { .. }
             | Self::Release { .. }
             | Self::SetMemberState { .. }

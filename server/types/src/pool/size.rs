@@ -24,6 +24,7 @@ impl PoolOp {
                 pool.len() + instance.len() + zone.len() + address.len() + metadata.len()
             }
             Self::Leave { pool, instance, session: _ }
+            | Self::Depart { pool, instance, session: _ }
             | Self::SetMemberState { pool, instance, state: _ } => pool.len() + instance.len(),
             Self::Ready { pool, instance, session: _, shards } => {
                 pool.len() + instance.len() + list_bytes(shards, Bytes::len)

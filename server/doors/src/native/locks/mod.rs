@@ -1,7 +1,8 @@
 //! The `Locks` service: locks, semaphores and elections. [`op`] converts its requests, and [`reply`] its replies,
-//! rejections and events. [`follow`] streams the claims of a session.
+//! rejections and events. [`follow`] streams the claims of a session, and [`leader`] the leaders of an election.
 
 pub mod follow;
+pub mod leader;
 pub mod op;
 pub mod reply;
 
@@ -111,6 +112,6 @@ impl Locks for LockService {
         let session = convert::session::id(request.session).map_err(|refusal| door.refuse(refusal))?;
         session_with_secret(&door, session, &request.secret).await.map_err(status)?;
         check_owner(&door, session).await.map_err(status)?;
-        Ok(Response::new(following::begin(door, session, SessionClaims(session))))
+        Ok(Response::new(following::begin(door, Some(session), SessionClaims(session))))
     }
 }

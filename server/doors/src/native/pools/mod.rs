@@ -3,6 +3,7 @@
 //! [`op`] converts requests; [`reply`], [`event`], [`plan`] and [`table`] convert replies and events;
 //! [`routes`] streams routes, and [`follow`] the shards of a member.
 
+pub mod departure;
 pub mod event;
 pub mod follow;
 pub mod op;
@@ -222,6 +223,6 @@ impl Pools for PoolService {
         let pool = convert::key::key(request.pool).map_err(malformed)?;
         let instance = convert::key::key(request.instance).map_err(malformed)?;
         let session = convert::session::id(request.session).map_err(malformed)?;
-        Ok(Response::new(following::begin(door, session, MemberShards::new(pool, instance, session))))
+        Ok(Response::new(following::begin(door, Some(session), MemberShards::new(pool, instance, session))))
     }
 }

@@ -113,6 +113,14 @@ pub fn leave(request: v1::LeavePoolRequest) -> Form<WriteRequest> {
     written(op, options)
 }
 
+/// Converts a request to drain an instance until its session ends.
+pub fn depart(request: v1::DepartPoolRequest) -> Form<WriteRequest> {
+    let v1::DepartPoolRequest { pool, instance, session: of, wait_ms: _, options } = request;
+    let op =
+        PoolOp::Depart { pool: key::key(pool)?, instance: key::key(instance)?, session: session::id(of)? };
+    written(op, options)
+}
+
 /// Converts a request to report that an instance is ready to own shards, or to serve as their secondary.
 pub fn ready(request: v1::ShardsReadyRequest) -> Form<WriteRequest> {
     let v1::ShardsReadyRequest { pool, instance, session: of, shards, options } = request;

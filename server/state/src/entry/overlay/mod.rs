@@ -141,6 +141,11 @@ impl<'v> EntryOverlay<'v> {
         self.users.session_owner = None;
     }
 
+    /// Returns the session in which the open transaction was written; zero for none.
+    pub(crate) fn actor(&self) -> SessionId {
+        self.actor
+    }
+
     /// Gives the following events of this transaction another cause.
     pub(crate) fn set_cause(&mut self, cause: Cause) {
         self.cause = cause;
