@@ -346,6 +346,14 @@ groups:
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#job-overdue
 
+      - alert: OarlockShardsUnowned
+        expr: oarlock_standard:findings{code="shards-unowned"} > 0
+        labels: {severity: warning, finding: shards-unowned}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: A pool has shards that none of its running instances can take"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#shards-unowned
+
       - alert: OarlockSiteBehind
         expr: oarlock_standard:findings{code="site-behind"} > 0
         labels: {severity: warning, finding: site-behind}

@@ -413,6 +413,17 @@ tests:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="job-overdue", severity="at-risk"}', value: 1}]}
       - *silent
 
+  - name: shards-unowned
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="shards-unowned"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="shards-unowned"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="shards-unowned", severity="at-risk"}', value: 1}]}
+      - *silent
+
   - name: job-failing
     interval: 1m
     input_series:

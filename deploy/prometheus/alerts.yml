@@ -311,6 +311,13 @@ groups:
           summary: A job has not succeeded in the expected time
           manual: docs/findings.md#job-overdue
 
+      - alert: shards-unowned
+        expr: oarlock:findings{code="shards-unowned"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: A pool has shards that none of its running instances can take
+          manual: docs/findings.md#shards-unowned
+
       - alert: site-behind
         expr: oarlock:findings{code="site-behind"} > 0
         labels: {severity: at-risk}

@@ -340,6 +340,15 @@ def jobs(stage):
     check(stage, "job-overdue", lambda: expect("report/3", "1s"), lambda: expect("report/4", "1h"), "jobs")
 
 
+@causes("shards-unowned")
+def shards_unowned(stage):
+    stage.start(1)
+    stage.oarlock("pool", "create", "work", "--slots=4")
+    stage.oarlock("pool", "pin", "work", "0", "absent")
+    join = lambda: stage.spawn("instance", stage.command("pool", "join", "work", "--instance=a"))
+    check(stage, "shards-unowned", join, lambda: stage.oarlock("pool", "pin", "work", "0", "a"), "pools")
+
+
 @causes("archive-old")
 def archive_old(stage):
     first, *_ = stage.start(3)
