@@ -96,7 +96,6 @@ func (c *Client) invoke(ctx context.Context, call *call) *Error {
 	err := call.finalError(c.attemptUntilOutcome(ctx, call))
 	if response, ok := call.response.(responseWithHeader); ok && err == nil {
 		c.members.noteHeader(response.GetHeader())
-		call.answeredIn.noteLevel(response.GetHeader())
 		// The time in the response to a read saves the client's first write a call.
 		if logTime := response.GetHeader().GetLogTimeMs(); logTime != 0 {
 			call.answeredIn.logTime.setFirst(logTime)
@@ -363,6 +362,9 @@ func (call *call) attempt(ctx context.Context, l *link, token *loginToken, timeo
 		return connectError(failure, l.member)
 	}
 	err := retryAtLaggingMember(call.method, errorFromStatus(failure, result.trailer, l.member))
+	if isAnswerOfOldMember(call.method, err) {
+		return nil
+	}
 	if err.details != nil {
 		l.noteAnswer()
 	}
@@ -376,5 +378,6 @@ func (call *call) worksWithoutLeader() bool {
 	if read, ok := call.request.(interface{ GetOptions() *pb.ReadOptions }); ok {
 		return read.GetOptions().GetConsistency() != pb.Consistency_LINEARIZABLE
 	}
-	return call.method == pb.Identity_Identify_FullMethodName || call.method == pb.Sites_Status_FullMethodName
+	return call.method == pb.Identity_Identify_FullMethodName || call.method == pb.Sites_Status_FullMethodName ||
+		call.method == pb.Features_Get_FullMethodName
 }

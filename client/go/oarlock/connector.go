@@ -4,8 +4,14 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
+)
+
+const (
+	// maxBalancers is the largest number of given endpoints that may be load balancers. A longer list names the members.
+	maxBalancers = 2
+	// redialInterval is the time between two connections to a load balancer that is silent.
+	redialInterval = 200 * time.Millisecond
 )
 
 // connector makes the client's links. It lets the client use only members of the cluster to which it is bound. One attempt runs
@@ -91,13 +97,20 @@ func (k *connector) connect() {
 	k.mu.Lock()
 	k.pause.begin(&c.config)
 	isBound := k.binding.own != nil
+	hasFailed := k.failure != nil
 	k.mu.Unlock()
 	var err *Error
 	switch {
 	case c.members.current.Load() != nil:
 		// A late answer or a survey has brought a link.
 	case isBound:
-		err = k.tryMember(c.startProbe(c.members.next(), nil))
+		member := c.members.next()
+		if hasFailed && member.isGiven && len(c.members.given) <= maxBalancers {
+			ctx, cancel := context.WithCancel(c.ctx)
+			defer cancel()
+			c.spawn(func() { k.redial(ctx, member) })
+		}
+		err = k.tryMember(c.startProbe(member, nil))
 	default:
 		err = k.bind()
 	}
@@ -125,16 +138,34 @@ func (k *connector) tryMember(p *identityProbe) *Error {
 	if err := p.await(limit); err != nil {
 		k.noteUnreachable(p, err)
 		// The network may be slow, so a late answer still counts if no other member has been faster.
-		c.spawnOrRun(func() {
-			defer p.close()
-			if p.await(maxProbeTime) == nil {
-				k.useProbe(p)
-			}
-		})
+		k.useLateAnswer(p)
 		return err
 	}
 	defer p.close()
 	return k.useProbe(p)
+}
+
+// useLateAnswer waits for a probe in the background, and closes it.
+func (k *connector) useLateAnswer(p *identityProbe) {
+	k.client.spawnOrRun(func() {
+		defer p.close()
+		if p.await(maxProbeTime) == nil {
+			k.useProbe(p)
+		}
+	})
+}
+
+// redial opens further connections to a silent endpoint, as long as that may save the session's holds. A load balancer sends each
+// connection to any of its members, also to a frozen one, so one attempt a second would lose a lock now and then.
+func (k *connector) redial(ctx context.Context, member *endpoint) {
+	c := k.client
+	for c.sleep(ctx, redialInterval) {
+		s := c.session.Load()
+		if c.members.current.Load() != nil || s == nil || bootTime() >= time.Duration(s.validUntil.Load()) {
+			return
+		}
+		k.useLateAnswer(c.startProbe(member, nil))
+	}
 }
 
 // useProbe uses the link of a probe with an answer, if its member is usable and the client needs it.
@@ -266,8 +297,7 @@ type clusterEpoch struct {
 	// replacements counts those before the epoch. Fencing tokens are comparable while it stays the same.
 	replacements int
 	logTime      logClock
-	// hasLevel6 is true once a member has reported release level 6 or higher.
-	hasLevel6 atomic.Bool
+	level        knownLevel
 }
 
 // admitOnly refuses any other epoch.

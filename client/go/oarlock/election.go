@@ -171,7 +171,7 @@ func (c *Client) observeFromNow(ctx context.Context, name string, report func(Le
 
 	var last *pb.Header
 	return stream[pb.LeaderStates]{
-		method:  pb.Locks_FollowLeader_FullMethodName,
+		method:  pb.Leaders_FollowLeader_FullMethodName,
 		silence: heartbeatSilence,
 		admit:   c.epoch.Load().admitOnly,
 		request: func() proto.Message { return &pb.FollowLeaderRequest{Name: []byte(name), After: last.GetRevision()} },

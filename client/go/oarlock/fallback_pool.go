@@ -10,7 +10,7 @@ import (
 
 // departBySettingState is depart below level 6. It sets the state that operators set, which outlasts the session if the process is
 // killed before it has left.
-func (m *membership) departBySettingState(ctx context.Context, _ *session) *Error {
+func (m *membership) departBySettingState(ctx context.Context) *Error {
 	request := &pb.SetPoolMemberStateRequest{
 		Pool:     []byte(m.pool),
 		Instance: []byte(m.instance),

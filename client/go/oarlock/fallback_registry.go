@@ -50,17 +50,21 @@ type instanceWriter struct {
 	override Instance
 }
 
-// needsFallback chooses the protocol at the first write, and again in a cluster that has taken the place of one of level 6.
+// chooseFallback sets the fallback if the cluster needs it: at the first write, or when it has taken the place of one of level 6.
 // A registration that has used the fallback stays with it.
-func (w *serverRegistration) needsFallback(s *session) bool {
-	if w.fallback == nil && s.epoch.needsFallback() {
-		w.fallback = &instanceWriter{unconfirmed: map[ownedValue]bool{}}
-		if w.session != nil {
-			w.fallback.epoch = w.session.epoch
-			w.fallback.known.Owner = w.session.id
-		}
+func (w *serverRegistration) chooseFallback(ctx context.Context, c *Client) *Error {
+	if w.fallback != nil {
+		return nil
 	}
-	return w.fallback != nil
+	if needsFallback, err := c.needsFallback(ctx); err != nil || !needsFallback {
+		return err
+	}
+	w.fallback = &instanceWriter{unconfirmed: map[ownedValue]bool{}}
+	if w.session != nil {
+		w.fallback.epoch = w.session.epoch
+		w.fallback.known.Owner = w.session.id
+	}
+	return nil
 }
 
 func (w *instanceWriter) create(ctx context.Context, e *Ephemeral, s *session, options *pb.WriteOptions) (*pb.Header, *Error) {

@@ -259,21 +259,23 @@ func (m *membership) drain() {
 	defer cancel()
 	defer context.AfterFunc(m.client.handOverCtx, cancel)()
 
-	depart := m.depart
-	if s.epoch.needsFallback() {
-		depart = m.departBySettingState
-	}
-	if err := depart(ctx, s); err != nil && ctx.Err() == nil {
+	if err := m.depart(ctx, s); err != nil && ctx.Err() == nil {
 		m.log().Warn("oarlock: leaving the pool without a hand-over", "error", err.Message)
 	}
 }
 
 // depart returns when the instance has no shards left, or no other instance can take them.
 func (m *membership) depart(ctx context.Context, s *session) *Error {
+	if needsFallback, err := m.client.needsFallback(ctx); err != nil {
+		return err
+	} else if needsFallback {
+		return m.departBySettingState(ctx)
+	}
+
 	for {
 		request := &pb.DepartPoolRequest{Pool: []byte(m.pool), Instance: []byte(m.instance), Session: s.id, Options: new(pb.WriteOptions)}
 		response := new(pb.DepartPoolResponse)
-		poll := newLongPoll(pb.Pools_Depart_FullMethodName, request, &request.WaitMs, response)
+		poll := newLongPoll(pb.Departures_Depart_FullMethodName, request, &request.WaitMs, response)
 		poll.write = request.Options
 		poll.epoch = s.epoch
 		poll.deadline = m.client.callDeadline().Add(longPollMs * time.Millisecond)

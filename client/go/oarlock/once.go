@@ -111,7 +111,7 @@ func (c *Client) awaitAttempt(ctx context.Context, settings runSettings) (*runAt
 		if err != nil {
 			return nil, err
 		}
-		attempt := &runAttempt{lock: lock, run: settings.run, records: c.runRecordsIn(lock.session.epoch)}
+		attempt := &runAttempt{lock: lock, run: settings.run, records: c.runRecordsIn(waiting, lock.session.epoch)}
 		attempt.run.Token = lock.guard.Token
 
 		// An interruption would use up the attempt without the work, so only the loss of the lock ends this call.
@@ -140,10 +140,7 @@ func (c *Client) awaitAttempt(ctx context.Context, settings runSettings) (*runAt
 func (c *Client) isRunDone(ctx context.Context, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
 	defer cancel()
-	if _, err := c.needsFallback(ctx); err != nil {
-		return false
-	}
-	response, err := c.runRecordsIn(c.epoch.Load()).begin(ctx, &pb.BeginJobRequest{Run: &pb.JobRun{Name: name}})
+	response, err := c.runRecordsIn(ctx, c.epoch.Load()).begin(ctx, &pb.BeginJobRequest{Run: &pb.JobRun{Name: name}})
 	return err == nil && response.GetDecision() == pb.BeginJobResponse_DONE
 }
 
@@ -200,8 +197,9 @@ type serverRunRecords struct {
 	epoch  *clusterEpoch
 }
 
-func (c *Client) runRecordsIn(epoch *clusterEpoch) runRecords {
-	if epoch.needsFallback() {
+func (c *Client) runRecordsIn(ctx context.Context, epoch *clusterEpoch) runRecords {
+	// The fallback works at every level, so an error need not end the call.
+	if needsFallback, err := c.needsFallback(ctx); needsFallback || err != nil {
 		return &keyRunRecords{client: c, epoch: epoch}
 	}
 	return serverRunRecords{client: c, epoch: epoch}

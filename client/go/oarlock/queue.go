@@ -129,7 +129,8 @@ func wholeMilliseconds(duration time.Duration) uint64 {
 	return uint64((duration - 1).Milliseconds()) + 1
 }
 
-// OpPut returns an operation that adds an item with the default priority, for a [Txn] or for [QueueItem.Complete].
+// OpPut returns an operation that adds an item with the default priority, for a [Txn], or for [QueueItem.Complete] of an
+// item in another queue.
 func (q *Queue) OpPut(payload []byte) Op { return q.opAppend(payload, defaultItemPriority) }
 
 func (q *Queue) opAppend(payload []byte, priority uint8) Op {

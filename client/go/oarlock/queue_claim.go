@@ -93,7 +93,7 @@ func (q *Queue) claimNow(ctx context.Context) (*QueueItem, itemWait, *Error) {
 			}
 			return nil, nil, err
 		case response.GetItem() == nil:
-			return nil, q.awaitItem, nil
+			return nil, func(ctx context.Context) *Error { return q.awaitItem(ctx, s.epoch) }, nil
 		default:
 			if item, err := q.accept(ctx, s, response.GetItem()); item != nil || err != nil {
 				return item, nil, err
@@ -107,9 +107,8 @@ func (q *Queue) newMark() string {
 }
 
 // awaitItem is the itemWait from level 6 on.
-func (q *Queue) awaitItem(ctx context.Context) *Error {
-	epoch := q.client.epoch.Load()
-	for !epoch.needsFallback() {
+func (q *Queue) awaitItem(ctx context.Context, epoch *clusterEpoch) *Error {
+	for {
 		request := &pb.WaitForItemRequest{Path: q.path}
 		response := new(pb.WaitForItemResponse)
 		poll := newLongPoll(pb.Queues_Wait_FullMethodName, request, &request.WaitMs, response)
@@ -118,7 +117,6 @@ func (q *Queue) awaitItem(ctx context.Context) *Error {
 			return err
 		}
 	}
-	return nil
 }
 
 // accept turns a claimed item into a hold, or releases it. It returns neither an item nor an error if the session has ended.

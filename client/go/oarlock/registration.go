@@ -127,7 +127,9 @@ func (w *serverRegistration) newRequest(s *session, record []byte, options *pb.W
 }
 
 func (w *serverRegistration) create(ctx context.Context, e *Ephemeral, s *session, options *pb.WriteOptions) (*pb.Header, *Error) {
-	if w.needsFallback(s) {
+	if err := w.chooseFallback(ctx, e.client); err != nil {
+		return nil, err
+	} else if w.fallback != nil {
 		return w.fallback.create(ctx, e, s, options)
 	}
 	request := w.newRequest(s, e.value, options)
@@ -143,10 +145,12 @@ func (w *serverRegistration) create(ctx context.Context, e *Ephemeral, s *sessio
 }
 
 func (w *serverRegistration) rewrite(e *Ephemeral, s *session, record []byte) *Error {
-	if w.needsFallback(s) {
+	w.settled = nil
+	if err := w.chooseFallback(s.ctx, e.client); err != nil {
+		return err
+	} else if w.fallback != nil {
 		return w.fallback.rewrite(e, s, record)
 	}
-	w.settled = nil
 	request := w.newRequest(s, record, new(pb.WriteOptions))
 	response := new(pb.RegisterResponse)
 	err := e.client.writeUntilSettled(s.ctx, pb.Registry_Register_FullMethodName, request, request.Options, response)

@@ -138,7 +138,7 @@ type JobRun struct {
 	Token uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
 	// Largest number of attempts; 0: no limit.
 	Attempts uint32 `protobuf:"varint,3,opt,name=attempts,proto3" json:"attempts,omitempty"`
-	// Time for which the record is kept; 0 means the default of `oarlock once --keep`. Afterwards the run can happen again.
+	// Time for which the record is kept; 0 means 90 days. Afterwards the run can happen again.
 	KeepMs uint64 `protobuf:"varint,4,opt,name=keep_ms,json=keepMs,proto3" json:"keep_ms,omitempty"`
 	// Doctor reports the job if no run succeeds for this long; 0: never.
 	ExpectEveryMs uint64 `protobuf:"varint,5,opt,name=expect_every_ms,json=expectEveryMs,proto3" json:"expect_every_ms,omitempty"`

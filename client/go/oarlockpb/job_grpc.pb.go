@@ -40,13 +40,13 @@ const (
 // Both calls recognize a repetition by the token, so they need no idempotency key. Both fail with FENCED if the lock
 // is lost, and with BAD_VALUE if the key has something else than a record.
 //
-// The calls need release level 6; see `Queues` for the errors below it.
+// The calls need release level 6; see `Features`.
 type JobsClient interface {
 	// Decides whether the caller runs the job, and counts its attempt.
 	Begin(ctx context.Context, in *BeginJobRequest, opts ...grpc.CallOption) (*BeginJobResponse, error)
 	// Records the result. Repeat it through an outage, or the job may run again; a repetition of a recorded result
 	// succeeds even after the lock is lost. As far as the caller's permissions allow, it also writes the job's status for
-	// `oarlock doctor`, and removes expired records. Fails with INVALID_ARGUMENT without a `Begin` of this token.
+	// `oarlock doctor`, and removes expired records. Fails with INVALID_ARGUMENT if the record is another attempt's.
 	End(ctx context.Context, in *EndJobRequest, opts ...grpc.CallOption) (*EndJobResponse, error)
 }
 
@@ -94,13 +94,13 @@ func (c *jobsClient) End(ctx context.Context, in *EndJobRequest, opts ...grpc.Ca
 // Both calls recognize a repetition by the token, so they need no idempotency key. Both fail with FENCED if the lock
 // is lost, and with BAD_VALUE if the key has something else than a record.
 //
-// The calls need release level 6; see `Queues` for the errors below it.
+// The calls need release level 6; see `Features`.
 type JobsServer interface {
 	// Decides whether the caller runs the job, and counts its attempt.
 	Begin(context.Context, *BeginJobRequest) (*BeginJobResponse, error)
 	// Records the result. Repeat it through an outage, or the job may run again; a repetition of a recorded result
 	// succeeds even after the lock is lost. As far as the caller's permissions allow, it also writes the job's status for
-	// `oarlock doctor`, and removes expired records. Fails with INVALID_ARGUMENT without a `Begin` of this token.
+	// `oarlock doctor`, and removes expired records. Fails with INVALID_ARGUMENT if the record is another attempt's.
 	End(context.Context, *EndJobRequest) (*EndJobResponse, error)
 	mustEmbedUnimplementedJobsServer()
 }

@@ -3424,7 +3424,7 @@ const file_oarlock_v1_lock_proto_rawDesc = "" +
 	"\vLeaderState\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12'\n" +
-	"\x05claim\x18\x03 \x01(\v2\x11.oarlock.v1.ClaimR\x05claim2\xf0\b\n" +
+	"\x05claim\x18\x03 \x01(\v2\x11.oarlock.v1.ClaimR\x05claim2\xa3\b\n" +
 	"\x05Locks\x12A\n" +
 	"\aAcquire\x12\x1a.oarlock.v1.AcquireRequest\x1a\x1a.oarlock.v1.ObjectResponse\x12A\n" +
 	"\aRelease\x12\x1a.oarlock.v1.ReleaseRequest\x1a\x1a.oarlock.v1.ObjectResponse\x12?\n" +
@@ -3440,7 +3440,8 @@ const file_oarlock_v1_lock_proto_rawDesc = "" +
 	"\x04List\x12\x1e.oarlock.v1.ListObjectsRequest\x1a\x18.oarlock.v1.ObjectAnswer\x12J\n" +
 	"\tOfSession\x12#.oarlock.v1.ObjectsOfSessionRequest\x1a\x18.oarlock.v1.ObjectAnswer\x127\n" +
 	"\x03Why\x12\x16.oarlock.v1.WhyRequest\x1a\x18.oarlock.v1.ObjectAnswer\x12L\n" +
-	"\rFollowSession\x12 .oarlock.v1.FollowSessionRequest\x1a\x17.oarlock.v1.ClaimStates0\x01\x12K\n" +
+	"\rFollowSession\x12 .oarlock.v1.FollowSessionRequest\x1a\x17.oarlock.v1.ClaimStates0\x012V\n" +
+	"\aLeaders\x12K\n" +
 	"\fFollowLeader\x12\x1f.oarlock.v1.FollowLeaderRequest\x1a\x18.oarlock.v1.LeaderStates0\x01b\x06proto3"
 
 var (
@@ -3604,7 +3605,7 @@ var file_oarlock_v1_lock_proto_depIdxs = []int32{
 	20, // 90: oarlock.v1.Locks.OfSession:input_type -> oarlock.v1.ObjectsOfSessionRequest
 	21, // 91: oarlock.v1.Locks.Why:input_type -> oarlock.v1.WhyRequest
 	30, // 92: oarlock.v1.Locks.FollowSession:input_type -> oarlock.v1.FollowSessionRequest
-	33, // 93: oarlock.v1.Locks.FollowLeader:input_type -> oarlock.v1.FollowLeaderRequest
+	33, // 93: oarlock.v1.Leaders.FollowLeader:input_type -> oarlock.v1.FollowLeaderRequest
 	16, // 94: oarlock.v1.Locks.Acquire:output_type -> oarlock.v1.ObjectResponse
 	16, // 95: oarlock.v1.Locks.Release:output_type -> oarlock.v1.ObjectResponse
 	16, // 96: oarlock.v1.Locks.Cancel:output_type -> oarlock.v1.ObjectResponse
@@ -3620,7 +3621,7 @@ var file_oarlock_v1_lock_proto_depIdxs = []int32{
 	23, // 106: oarlock.v1.Locks.OfSession:output_type -> oarlock.v1.ObjectAnswer
 	23, // 107: oarlock.v1.Locks.Why:output_type -> oarlock.v1.ObjectAnswer
 	31, // 108: oarlock.v1.Locks.FollowSession:output_type -> oarlock.v1.ClaimStates
-	34, // 109: oarlock.v1.Locks.FollowLeader:output_type -> oarlock.v1.LeaderStates
+	34, // 109: oarlock.v1.Leaders.FollowLeader:output_type -> oarlock.v1.LeaderStates
 	94, // [94:110] is the sub-list for method output_type
 	78, // [78:94] is the sub-list for method input_type
 	78, // [78:78] is the sub-list for extension type_name
@@ -3681,7 +3682,7 @@ func file_oarlock_v1_lock_proto_init() {
 			NumEnums:      2,
 			NumMessages:   44,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_oarlock_v1_lock_proto_goTypes,
 		DependencyIndexes: file_oarlock_v1_lock_proto_depIdxs,

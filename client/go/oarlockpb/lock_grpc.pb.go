@@ -36,7 +36,6 @@ const (
 	Locks_OfSession_FullMethodName         = "/oarlock.v1.Locks/OfSession"
 	Locks_Why_FullMethodName               = "/oarlock.v1.Locks/Why"
 	Locks_FollowSession_FullMethodName     = "/oarlock.v1.Locks/FollowSession"
-	Locks_FollowLeader_FullMethodName      = "/oarlock.v1.Locks/FollowLeader"
 )
 
 // LocksClient is the client API for Locks service.
@@ -82,11 +81,6 @@ type LocksClient interface {
 	// SESSION_NOT_FOUND when the session has ended. After 2 s of silence it sends a message without claims, but only
 	// while the member reaches a majority.
 	FollowSession(ctx context.Context, in *FollowSessionRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ClaimStates], error)
-	// Streams the leader of an election: first the present one, read linearizably, and then every change of the leader
-	// or its value, and every vacancy. An election that does not exist is vacant. After 2 s of silence it sends a
-	// message without leaders, but only while the member reaches a majority. Needs release level 6; see `Queues` for the
-	// errors below it.
-	FollowLeader(ctx context.Context, in *FollowLeaderRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LeaderStates], error)
 }
 
 type locksClient struct {
@@ -256,25 +250,6 @@ func (c *locksClient) FollowSession(ctx context.Context, in *FollowSessionReques
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Locks_FollowSessionClient = grpc.ServerStreamingClient[ClaimStates]
 
-func (c *locksClient) FollowLeader(ctx context.Context, in *FollowLeaderRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LeaderStates], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Locks_ServiceDesc.Streams[1], Locks_FollowLeader_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[FollowLeaderRequest, LeaderStates]{ClientStream: stream}
-	if err := x.ClientStream.SendMsg(in); err != nil {
-		return nil, err
-	}
-	if err := x.ClientStream.CloseSend(); err != nil {
-		return nil, err
-	}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Locks_FollowLeaderClient = grpc.ServerStreamingClient[LeaderStates]
-
 // LocksServer is the server API for Locks service.
 // All implementations must embed UnimplementedLocksServer
 // for forward compatibility.
@@ -318,11 +293,6 @@ type LocksServer interface {
 	// SESSION_NOT_FOUND when the session has ended. After 2 s of silence it sends a message without claims, but only
 	// while the member reaches a majority.
 	FollowSession(*FollowSessionRequest, grpc.ServerStreamingServer[ClaimStates]) error
-	// Streams the leader of an election: first the present one, read linearizably, and then every change of the leader
-	// or its value, and every vacancy. An election that does not exist is vacant. After 2 s of silence it sends a
-	// message without leaders, but only while the member reaches a majority. Needs release level 6; see `Queues` for the
-	// errors below it.
-	FollowLeader(*FollowLeaderRequest, grpc.ServerStreamingServer[LeaderStates]) error
 	mustEmbedUnimplementedLocksServer()
 }
 
@@ -377,9 +347,6 @@ func (UnimplementedLocksServer) Why(context.Context, *WhyRequest) (*ObjectAnswer
 }
 func (UnimplementedLocksServer) FollowSession(*FollowSessionRequest, grpc.ServerStreamingServer[ClaimStates]) error {
 	return status.Error(codes.Unimplemented, "method FollowSession not implemented")
-}
-func (UnimplementedLocksServer) FollowLeader(*FollowLeaderRequest, grpc.ServerStreamingServer[LeaderStates]) error {
-	return status.Error(codes.Unimplemented, "method FollowLeader not implemented")
 }
 func (UnimplementedLocksServer) mustEmbedUnimplementedLocksServer() {}
 func (UnimplementedLocksServer) testEmbeddedByValue()               {}
@@ -665,17 +632,6 @@ func _Locks_FollowSession_Handler(srv interface{}, stream grpc.ServerStream) err
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Locks_FollowSessionServer = grpc.ServerStreamingServer[ClaimStates]
 
-func _Locks_FollowLeader_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(FollowLeaderRequest)
-	if err := stream.RecvMsg(m); err != nil {
-		return err
-	}
-	return srv.(LocksServer).FollowLeader(m, &grpc.GenericServerStream[FollowLeaderRequest, LeaderStates]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Locks_FollowLeaderServer = grpc.ServerStreamingServer[LeaderStates]
-
 // Locks_ServiceDesc is the grpc.ServiceDesc for Locks service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -746,9 +702,119 @@ var Locks_ServiceDesc = grpc.ServiceDesc{
 			Handler:       _Locks_FollowSession_Handler,
 			ServerStreams: true,
 		},
+	},
+	Metadata: "oarlock/v1/lock.proto",
+}
+
+const (
+	Leaders_FollowLeader_FullMethodName = "/oarlock.v1.Leaders/FollowLeader"
+)
+
+// LeadersClient is the client API for Leaders service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// The call needs release level 6; see `Features`.
+type LeadersClient interface {
+	// Streams the leader of an election: first the present one, read linearizably, and then every change of the leader
+	// or its value, and every vacancy. An election that does not exist is vacant. After 2 s of silence it sends a
+	// message without leaders, but only while the member reaches a majority.
+	FollowLeader(ctx context.Context, in *FollowLeaderRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LeaderStates], error)
+}
+
+type leadersClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewLeadersClient(cc grpc.ClientConnInterface) LeadersClient {
+	return &leadersClient{cc}
+}
+
+func (c *leadersClient) FollowLeader(ctx context.Context, in *FollowLeaderRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LeaderStates], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Leaders_ServiceDesc.Streams[0], Leaders_FollowLeader_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[FollowLeaderRequest, LeaderStates]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Leaders_FollowLeaderClient = grpc.ServerStreamingClient[LeaderStates]
+
+// LeadersServer is the server API for Leaders service.
+// All implementations must embed UnimplementedLeadersServer
+// for forward compatibility.
+//
+// The call needs release level 6; see `Features`.
+type LeadersServer interface {
+	// Streams the leader of an election: first the present one, read linearizably, and then every change of the leader
+	// or its value, and every vacancy. An election that does not exist is vacant. After 2 s of silence it sends a
+	// message without leaders, but only while the member reaches a majority.
+	FollowLeader(*FollowLeaderRequest, grpc.ServerStreamingServer[LeaderStates]) error
+	mustEmbedUnimplementedLeadersServer()
+}
+
+// UnimplementedLeadersServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedLeadersServer struct{}
+
+func (UnimplementedLeadersServer) FollowLeader(*FollowLeaderRequest, grpc.ServerStreamingServer[LeaderStates]) error {
+	return status.Error(codes.Unimplemented, "method FollowLeader not implemented")
+}
+func (UnimplementedLeadersServer) mustEmbedUnimplementedLeadersServer() {}
+func (UnimplementedLeadersServer) testEmbeddedByValue()                 {}
+
+// UnsafeLeadersServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to LeadersServer will
+// result in compilation errors.
+type UnsafeLeadersServer interface {
+	mustEmbedUnimplementedLeadersServer()
+}
+
+func RegisterLeadersServer(s grpc.ServiceRegistrar, srv LeadersServer) {
+	// If the following call panics, it indicates UnimplementedLeadersServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Leaders_ServiceDesc, srv)
+}
+
+func _Leaders_FollowLeader_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(FollowLeaderRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(LeadersServer).FollowLeader(m, &grpc.GenericServerStream[FollowLeaderRequest, LeaderStates]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Leaders_FollowLeaderServer = grpc.ServerStreamingServer[LeaderStates]
+
+// Leaders_ServiceDesc is the grpc.ServiceDesc for Leaders service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Leaders_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "oarlock.v1.Leaders",
+	HandlerType: (*LeadersServer)(nil),
+	Methods:     []grpc.MethodDesc{},
+	Streams: []grpc.StreamDesc{
 		{
 			StreamName:    "FollowLeader",
-			Handler:       _Locks_FollowLeader_Handler,
+			Handler:       _Leaders_FollowLeader_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -7201,7 +7201,7 @@ const file_oarlock_v1_pool_proto_rawDesc = "" +
 	"\n" +
 	"\x06ACTIVE\x10\x00\x12\f\n" +
 	"\bCORDONED\x10\x01\x12\f\n" +
-	"\bDRAINING\x10\x022\x87\r\n" +
+	"\bDRAINING\x10\x022\xbe\f\n" +
 	"\x05Pools\x12A\n" +
 	"\x06Create\x12\x1d.oarlock.v1.CreatePoolRequest\x1a\x18.oarlock.v1.PoolResponse\x12G\n" +
 	"\tSetPolicy\x12 .oarlock.v1.SetPoolPolicyRequest\x1a\x18.oarlock.v1.PoolResponse\x12A\n" +
@@ -7209,8 +7209,7 @@ const file_oarlock_v1_pool_proto_rawDesc = "" +
 	"\tAddShards\x12\x1c.oarlock.v1.AddShardsRequest\x1a\x18.oarlock.v1.PoolResponse\x12I\n" +
 	"\fRemoveShards\x12\x1f.oarlock.v1.RemoveShardsRequest\x1a\x18.oarlock.v1.PoolResponse\x12=\n" +
 	"\x04Join\x12\x1b.oarlock.v1.JoinPoolRequest\x1a\x18.oarlock.v1.PoolResponse\x12?\n" +
-	"\x05Leave\x12\x1c.oarlock.v1.LeavePoolRequest\x1a\x18.oarlock.v1.PoolResponse\x12G\n" +
-	"\x06Depart\x12\x1d.oarlock.v1.DepartPoolRequest\x1a\x1e.oarlock.v1.DepartPoolResponse\x12A\n" +
+	"\x05Leave\x12\x1c.oarlock.v1.LeavePoolRequest\x1a\x18.oarlock.v1.PoolResponse\x12A\n" +
 	"\x05Ready\x12\x1e.oarlock.v1.ShardsReadyRequest\x1a\x18.oarlock.v1.PoolResponse\x12E\n" +
 	"\aRelease\x12 .oarlock.v1.ReleaseShardsRequest\x1a\x18.oarlock.v1.PoolResponse\x12A\n" +
 	"\x06Report\x12\x1d.oarlock.v1.ReportLoadRequest\x1a\x18.oarlock.v1.PoolResponse\x12Q\n" +
@@ -7227,7 +7226,10 @@ const file_oarlock_v1_pool_proto_rawDesc = "" +
 	"\aExplain\x12\x1f.oarlock.v1.ExplainShardRequest\x1a .oarlock.v1.ExplainShardResponse\x12A\n" +
 	"\x04Plan\x12\x1b.oarlock.v1.PlanPoolRequest\x1a\x1c.oarlock.v1.PlanPoolResponse\x12>\n" +
 	"\x05Route\x12\x18.oarlock.v1.RouteRequest\x1a\x19.oarlock.v1.RouteResponse0\x01\x12J\n" +
-	"\fFollowMember\x12\x1f.oarlock.v1.FollowMemberRequest\x1a\x17.oarlock.v1.ShardStates0\x01b\x06proto3"
+	"\fFollowMember\x12\x1f.oarlock.v1.FollowMemberRequest\x1a\x17.oarlock.v1.ShardStates0\x012U\n" +
+	"\n" +
+	"Departures\x12G\n" +
+	"\x06Depart\x12\x1d.oarlock.v1.DepartPoolRequest\x1a\x1e.oarlock.v1.DepartPoolResponseb\x06proto3"
 
 var (
 	file_oarlock_v1_pool_proto_rawDescOnce sync.Once
@@ -7467,23 +7469,23 @@ var file_oarlock_v1_pool_proto_depIdxs = []int32{
 	13,  // 131: oarlock.v1.Pools.RemoveShards:input_type -> oarlock.v1.RemoveShardsRequest
 	14,  // 132: oarlock.v1.Pools.Join:input_type -> oarlock.v1.JoinPoolRequest
 	15,  // 133: oarlock.v1.Pools.Leave:input_type -> oarlock.v1.LeavePoolRequest
-	16,  // 134: oarlock.v1.Pools.Depart:input_type -> oarlock.v1.DepartPoolRequest
-	18,  // 135: oarlock.v1.Pools.Ready:input_type -> oarlock.v1.ShardsReadyRequest
-	20,  // 136: oarlock.v1.Pools.Release:input_type -> oarlock.v1.ReleaseShardsRequest
-	21,  // 137: oarlock.v1.Pools.Report:input_type -> oarlock.v1.ReportLoadRequest
-	22,  // 138: oarlock.v1.Pools.SetMemberState:input_type -> oarlock.v1.SetPoolMemberStateRequest
-	23,  // 139: oarlock.v1.Pools.Pin:input_type -> oarlock.v1.PinShardRequest
-	24,  // 140: oarlock.v1.Pools.SetWeights:input_type -> oarlock.v1.SetShardWeightsRequest
-	25,  // 141: oarlock.v1.Pools.Pause:input_type -> oarlock.v1.PausePoolRequest
-	26,  // 142: oarlock.v1.Pools.Move:input_type -> oarlock.v1.MoveShardRequest
-	27,  // 143: oarlock.v1.Pools.Force:input_type -> oarlock.v1.ForceShardRequest
-	31,  // 144: oarlock.v1.Pools.List:input_type -> oarlock.v1.ListPoolsRequest
-	32,  // 145: oarlock.v1.Pools.Describe:input_type -> oarlock.v1.DescribePoolRequest
-	33,  // 146: oarlock.v1.Pools.DescribeShard:input_type -> oarlock.v1.DescribeShardRequest
-	54,  // 147: oarlock.v1.Pools.Explain:input_type -> oarlock.v1.ExplainShardRequest
-	56,  // 148: oarlock.v1.Pools.Plan:input_type -> oarlock.v1.PlanPoolRequest
-	44,  // 149: oarlock.v1.Pools.Route:input_type -> oarlock.v1.RouteRequest
-	51,  // 150: oarlock.v1.Pools.FollowMember:input_type -> oarlock.v1.FollowMemberRequest
+	18,  // 134: oarlock.v1.Pools.Ready:input_type -> oarlock.v1.ShardsReadyRequest
+	20,  // 135: oarlock.v1.Pools.Release:input_type -> oarlock.v1.ReleaseShardsRequest
+	21,  // 136: oarlock.v1.Pools.Report:input_type -> oarlock.v1.ReportLoadRequest
+	22,  // 137: oarlock.v1.Pools.SetMemberState:input_type -> oarlock.v1.SetPoolMemberStateRequest
+	23,  // 138: oarlock.v1.Pools.Pin:input_type -> oarlock.v1.PinShardRequest
+	24,  // 139: oarlock.v1.Pools.SetWeights:input_type -> oarlock.v1.SetShardWeightsRequest
+	25,  // 140: oarlock.v1.Pools.Pause:input_type -> oarlock.v1.PausePoolRequest
+	26,  // 141: oarlock.v1.Pools.Move:input_type -> oarlock.v1.MoveShardRequest
+	27,  // 142: oarlock.v1.Pools.Force:input_type -> oarlock.v1.ForceShardRequest
+	31,  // 143: oarlock.v1.Pools.List:input_type -> oarlock.v1.ListPoolsRequest
+	32,  // 144: oarlock.v1.Pools.Describe:input_type -> oarlock.v1.DescribePoolRequest
+	33,  // 145: oarlock.v1.Pools.DescribeShard:input_type -> oarlock.v1.DescribeShardRequest
+	54,  // 146: oarlock.v1.Pools.Explain:input_type -> oarlock.v1.ExplainShardRequest
+	56,  // 147: oarlock.v1.Pools.Plan:input_type -> oarlock.v1.PlanPoolRequest
+	44,  // 148: oarlock.v1.Pools.Route:input_type -> oarlock.v1.RouteRequest
+	51,  // 149: oarlock.v1.Pools.FollowMember:input_type -> oarlock.v1.FollowMemberRequest
+	16,  // 150: oarlock.v1.Departures.Depart:input_type -> oarlock.v1.DepartPoolRequest
 	29,  // 151: oarlock.v1.Pools.Create:output_type -> oarlock.v1.PoolResponse
 	29,  // 152: oarlock.v1.Pools.SetPolicy:output_type -> oarlock.v1.PoolResponse
 	29,  // 153: oarlock.v1.Pools.Delete:output_type -> oarlock.v1.PoolResponse
@@ -7491,23 +7493,23 @@ var file_oarlock_v1_pool_proto_depIdxs = []int32{
 	29,  // 155: oarlock.v1.Pools.RemoveShards:output_type -> oarlock.v1.PoolResponse
 	29,  // 156: oarlock.v1.Pools.Join:output_type -> oarlock.v1.PoolResponse
 	29,  // 157: oarlock.v1.Pools.Leave:output_type -> oarlock.v1.PoolResponse
-	17,  // 158: oarlock.v1.Pools.Depart:output_type -> oarlock.v1.DepartPoolResponse
-	29,  // 159: oarlock.v1.Pools.Ready:output_type -> oarlock.v1.PoolResponse
-	29,  // 160: oarlock.v1.Pools.Release:output_type -> oarlock.v1.PoolResponse
-	29,  // 161: oarlock.v1.Pools.Report:output_type -> oarlock.v1.PoolResponse
-	29,  // 162: oarlock.v1.Pools.SetMemberState:output_type -> oarlock.v1.PoolResponse
-	29,  // 163: oarlock.v1.Pools.Pin:output_type -> oarlock.v1.PoolResponse
-	29,  // 164: oarlock.v1.Pools.SetWeights:output_type -> oarlock.v1.PoolResponse
-	29,  // 165: oarlock.v1.Pools.Pause:output_type -> oarlock.v1.PoolResponse
-	29,  // 166: oarlock.v1.Pools.Move:output_type -> oarlock.v1.PoolResponse
-	29,  // 167: oarlock.v1.Pools.Force:output_type -> oarlock.v1.PoolResponse
-	35,  // 168: oarlock.v1.Pools.List:output_type -> oarlock.v1.PoolAnswer
-	35,  // 169: oarlock.v1.Pools.Describe:output_type -> oarlock.v1.PoolAnswer
-	35,  // 170: oarlock.v1.Pools.DescribeShard:output_type -> oarlock.v1.PoolAnswer
-	55,  // 171: oarlock.v1.Pools.Explain:output_type -> oarlock.v1.ExplainShardResponse
-	58,  // 172: oarlock.v1.Pools.Plan:output_type -> oarlock.v1.PlanPoolResponse
-	45,  // 173: oarlock.v1.Pools.Route:output_type -> oarlock.v1.RouteResponse
-	52,  // 174: oarlock.v1.Pools.FollowMember:output_type -> oarlock.v1.ShardStates
+	29,  // 158: oarlock.v1.Pools.Ready:output_type -> oarlock.v1.PoolResponse
+	29,  // 159: oarlock.v1.Pools.Release:output_type -> oarlock.v1.PoolResponse
+	29,  // 160: oarlock.v1.Pools.Report:output_type -> oarlock.v1.PoolResponse
+	29,  // 161: oarlock.v1.Pools.SetMemberState:output_type -> oarlock.v1.PoolResponse
+	29,  // 162: oarlock.v1.Pools.Pin:output_type -> oarlock.v1.PoolResponse
+	29,  // 163: oarlock.v1.Pools.SetWeights:output_type -> oarlock.v1.PoolResponse
+	29,  // 164: oarlock.v1.Pools.Pause:output_type -> oarlock.v1.PoolResponse
+	29,  // 165: oarlock.v1.Pools.Move:output_type -> oarlock.v1.PoolResponse
+	29,  // 166: oarlock.v1.Pools.Force:output_type -> oarlock.v1.PoolResponse
+	35,  // 167: oarlock.v1.Pools.List:output_type -> oarlock.v1.PoolAnswer
+	35,  // 168: oarlock.v1.Pools.Describe:output_type -> oarlock.v1.PoolAnswer
+	35,  // 169: oarlock.v1.Pools.DescribeShard:output_type -> oarlock.v1.PoolAnswer
+	55,  // 170: oarlock.v1.Pools.Explain:output_type -> oarlock.v1.ExplainShardResponse
+	58,  // 171: oarlock.v1.Pools.Plan:output_type -> oarlock.v1.PlanPoolResponse
+	45,  // 172: oarlock.v1.Pools.Route:output_type -> oarlock.v1.RouteResponse
+	52,  // 173: oarlock.v1.Pools.FollowMember:output_type -> oarlock.v1.ShardStates
+	17,  // 174: oarlock.v1.Departures.Depart:output_type -> oarlock.v1.DepartPoolResponse
 	151, // [151:175] is the sub-list for method output_type
 	127, // [127:151] is the sub-list for method input_type
 	127, // [127:127] is the sub-list for extension type_name
@@ -7618,7 +7620,7 @@ func file_oarlock_v1_pool_proto_init() {
 			NumEnums:      6,
 			NumMessages:   78,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_oarlock_v1_pool_proto_goTypes,
 		DependencyIndexes: file_oarlock_v1_pool_proto_depIdxs,

@@ -27,7 +27,6 @@ const (
 	Pools_RemoveShards_FullMethodName   = "/oarlock.v1.Pools/RemoveShards"
 	Pools_Join_FullMethodName           = "/oarlock.v1.Pools/Join"
 	Pools_Leave_FullMethodName          = "/oarlock.v1.Pools/Leave"
-	Pools_Depart_FullMethodName         = "/oarlock.v1.Pools/Depart"
 	Pools_Ready_FullMethodName          = "/oarlock.v1.Pools/Ready"
 	Pools_Release_FullMethodName        = "/oarlock.v1.Pools/Release"
 	Pools_Report_FullMethodName         = "/oarlock.v1.Pools/Report"
@@ -75,12 +74,6 @@ type PoolsClient interface {
 	Join(ctx context.Context, in *JoinPoolRequest, opts ...grpc.CallOption) (*PoolResponse, error)
 	// Leaves a pool. The shards of the instance are released.
 	Leave(ctx context.Context, in *LeavePoolRequest, opts ...grpc.CallOption) (*PoolResponse, error)
-	// Hands the shards of an instance over before it leaves. The instance is DRAINING until its session ends, so a process
-	// that is killed meanwhile comes back in its former state. Waits for the hand-over, while the instance answers
-	// `FollowMember` as usual. Repeat the call until it is `finished` or your time is up; then stop the remaining work,
-	// and call `Leave`. Safe to repeat. Refused with NOT_MEMBER if the instance is no member under this session. Needs
-	// the permission of `Leave`, and release level 6; see `Queues` for the errors below it.
-	Depart(ctx context.Context, in *DepartPoolRequest, opts ...grpc.CallOption) (*DepartPoolResponse, error)
 	// Reports that an instance is ready for shards, as their next owner or as a secondary.
 	Ready(ctx context.Context, in *ShardsReadyRequest, opts ...grpc.CallOption) (*PoolResponse, error)
 	// Releases primaries: all or none.
@@ -88,7 +81,7 @@ type PoolsClient interface {
 	// Reports the load of shards, as their owner measured it. Loads replace weights.
 	Report(ctx context.Context, in *ReportLoadRequest, opts ...grpc.CallOption) (*PoolResponse, error)
 	// Sets the state of a member: active, cordoned or draining. The state outlasts the member's session. From release level
-	// 6 on there is one exception: DRAINING with a request id of the member's own session is like `Depart`.
+	// 6 on there is one exception: DRAINING with a request id of the member's own session is like `Departures.Depart`.
 	SetMemberState(ctx context.Context, in *SetPoolMemberStateRequest, opts ...grpc.CallOption) (*PoolResponse, error)
 	// Pins a shard to an instance, or removes the pin.
 	Pin(ctx context.Context, in *PinShardRequest, opts ...grpc.CallOption) (*PoolResponse, error)
@@ -191,16 +184,6 @@ func (c *poolsClient) Leave(ctx context.Context, in *LeavePoolRequest, opts ...g
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PoolResponse)
 	err := c.cc.Invoke(ctx, Pools_Leave_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *poolsClient) Depart(ctx context.Context, in *DepartPoolRequest, opts ...grpc.CallOption) (*DepartPoolResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(DepartPoolResponse)
-	err := c.cc.Invoke(ctx, Pools_Depart_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -414,12 +397,6 @@ type PoolsServer interface {
 	Join(context.Context, *JoinPoolRequest) (*PoolResponse, error)
 	// Leaves a pool. The shards of the instance are released.
 	Leave(context.Context, *LeavePoolRequest) (*PoolResponse, error)
-	// Hands the shards of an instance over before it leaves. The instance is DRAINING until its session ends, so a process
-	// that is killed meanwhile comes back in its former state. Waits for the hand-over, while the instance answers
-	// `FollowMember` as usual. Repeat the call until it is `finished` or your time is up; then stop the remaining work,
-	// and call `Leave`. Safe to repeat. Refused with NOT_MEMBER if the instance is no member under this session. Needs
-	// the permission of `Leave`, and release level 6; see `Queues` for the errors below it.
-	Depart(context.Context, *DepartPoolRequest) (*DepartPoolResponse, error)
 	// Reports that an instance is ready for shards, as their next owner or as a secondary.
 	Ready(context.Context, *ShardsReadyRequest) (*PoolResponse, error)
 	// Releases primaries: all or none.
@@ -427,7 +404,7 @@ type PoolsServer interface {
 	// Reports the load of shards, as their owner measured it. Loads replace weights.
 	Report(context.Context, *ReportLoadRequest) (*PoolResponse, error)
 	// Sets the state of a member: active, cordoned or draining. The state outlasts the member's session. From release level
-	// 6 on there is one exception: DRAINING with a request id of the member's own session is like `Depart`.
+	// 6 on there is one exception: DRAINING with a request id of the member's own session is like `Departures.Depart`.
 	SetMemberState(context.Context, *SetPoolMemberStateRequest) (*PoolResponse, error)
 	// Pins a shard to an instance, or removes the pin.
 	Pin(context.Context, *PinShardRequest) (*PoolResponse, error)
@@ -486,9 +463,6 @@ func (UnimplementedPoolsServer) Join(context.Context, *JoinPoolRequest) (*PoolRe
 }
 func (UnimplementedPoolsServer) Leave(context.Context, *LeavePoolRequest) (*PoolResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Leave not implemented")
-}
-func (UnimplementedPoolsServer) Depart(context.Context, *DepartPoolRequest) (*DepartPoolResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Depart not implemented")
 }
 func (UnimplementedPoolsServer) Ready(context.Context, *ShardsReadyRequest) (*PoolResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Ready not implemented")
@@ -681,24 +655,6 @@ func _Pools_Leave_Handler(srv interface{}, ctx context.Context, dec func(interfa
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(PoolsServer).Leave(ctx, req.(*LeavePoolRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Pools_Depart_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(DepartPoolRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(PoolsServer).Depart(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Pools_Depart_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(PoolsServer).Depart(ctx, req.(*DepartPoolRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1013,10 +969,6 @@ var Pools_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Pools_Leave_Handler,
 		},
 		{
-			MethodName: "Depart",
-			Handler:    _Pools_Depart_Handler,
-		},
-		{
 			MethodName: "Ready",
 			Handler:    _Pools_Ready_Handler,
 		},
@@ -1085,5 +1037,121 @@ var Pools_ServiceDesc = grpc.ServiceDesc{
 			ServerStreams: true,
 		},
 	},
+	Metadata: "oarlock/v1/pool.proto",
+}
+
+const (
+	Departures_Depart_FullMethodName = "/oarlock.v1.Departures/Depart"
+)
+
+// DeparturesClient is the client API for Departures service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// The call needs release level 6; see `Features`.
+type DeparturesClient interface {
+	// Hands the shards of an instance over before it leaves its pool. The instance is DRAINING until its session ends, so
+	// a process that is killed meanwhile comes back in its former state. Waits for the hand-over, while the instance
+	// answers `FollowMember` as usual. Repeat the call until it is `finished` or your time is up; then stop the remaining
+	// work, and call `Leave`. Safe to repeat. Refused with NOT_MEMBER if the instance is no member under this session.
+	// Needs the permission of `Leave`.
+	Depart(ctx context.Context, in *DepartPoolRequest, opts ...grpc.CallOption) (*DepartPoolResponse, error)
+}
+
+type departuresClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewDeparturesClient(cc grpc.ClientConnInterface) DeparturesClient {
+	return &departuresClient{cc}
+}
+
+func (c *departuresClient) Depart(ctx context.Context, in *DepartPoolRequest, opts ...grpc.CallOption) (*DepartPoolResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DepartPoolResponse)
+	err := c.cc.Invoke(ctx, Departures_Depart_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// DeparturesServer is the server API for Departures service.
+// All implementations must embed UnimplementedDeparturesServer
+// for forward compatibility.
+//
+// The call needs release level 6; see `Features`.
+type DeparturesServer interface {
+	// Hands the shards of an instance over before it leaves its pool. The instance is DRAINING until its session ends, so
+	// a process that is killed meanwhile comes back in its former state. Waits for the hand-over, while the instance
+	// answers `FollowMember` as usual. Repeat the call until it is `finished` or your time is up; then stop the remaining
+	// work, and call `Leave`. Safe to repeat. Refused with NOT_MEMBER if the instance is no member under this session.
+	// Needs the permission of `Leave`.
+	Depart(context.Context, *DepartPoolRequest) (*DepartPoolResponse, error)
+	mustEmbedUnimplementedDeparturesServer()
+}
+
+// UnimplementedDeparturesServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedDeparturesServer struct{}
+
+func (UnimplementedDeparturesServer) Depart(context.Context, *DepartPoolRequest) (*DepartPoolResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Depart not implemented")
+}
+func (UnimplementedDeparturesServer) mustEmbedUnimplementedDeparturesServer() {}
+func (UnimplementedDeparturesServer) testEmbeddedByValue()                    {}
+
+// UnsafeDeparturesServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to DeparturesServer will
+// result in compilation errors.
+type UnsafeDeparturesServer interface {
+	mustEmbedUnimplementedDeparturesServer()
+}
+
+func RegisterDeparturesServer(s grpc.ServiceRegistrar, srv DeparturesServer) {
+	// If the following call panics, it indicates UnimplementedDeparturesServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Departures_ServiceDesc, srv)
+}
+
+func _Departures_Depart_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DepartPoolRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DeparturesServer).Depart(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Departures_Depart_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DeparturesServer).Depart(ctx, req.(*DepartPoolRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Departures_ServiceDesc is the grpc.ServiceDesc for Departures service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Departures_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "oarlock.v1.Departures",
+	HandlerType: (*DeparturesServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Depart",
+			Handler:    _Departures_Depart_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
 	Metadata: "oarlock/v1/pool.proto",
 }

@@ -103,7 +103,7 @@ func (x *PutItemRequest) GetOptions() *WriteOptions {
 type PutItemResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Header *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// A delayed item gets another id when it is due. Empty if the idempotency key belongs to another write.
+	// A delayed item gets another id when it is due. Empty if a repetition cannot find the id any more.
 	Id            string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -46,10 +46,7 @@ const (
 // `Put`, `Claim` and `Finish` are one write each, with the `options` of the request. Repeat them like any write: with
 // the same request id or idempotency key they have no second effect, and return the first result.
 //
-// All calls need release level 6. Below it they fail with UNIMPLEMENTED and NOT_PROPOSED. A member of release 0.5
-// answers with gRPC's status UNIMPLEMENTED, or in JSON with HTTP's 404, both without an `Error`. Use
-// `Header.release_level` of any earlier response to choose between these calls and the keys: if you try a write, one
-// attempt may time out and the next be refused, and then you can neither fall back nor go on.
+// The calls need release level 6; see `Features`.
 type QueuesClient interface {
 	// Adds an item. Needs only the permission to write.
 	Put(ctx context.Context, in *PutItemRequest, opts ...grpc.CallOption) (*PutItemResponse, error)
@@ -133,10 +130,7 @@ func (c *queuesClient) Finish(ctx context.Context, in *FinishItemRequest, opts .
 // `Put`, `Claim` and `Finish` are one write each, with the `options` of the request. Repeat them like any write: with
 // the same request id or idempotency key they have no second effect, and return the first result.
 //
-// All calls need release level 6. Below it they fail with UNIMPLEMENTED and NOT_PROPOSED. A member of release 0.5
-// answers with gRPC's status UNIMPLEMENTED, or in JSON with HTTP's 404, both without an `Error`. Use
-// `Header.release_level` of any earlier response to choose between these calls and the keys: if you try a write, one
-// attempt may time out and the next be refused, and then you can neither fall back nor go on.
+// The calls need release level 6; see `Features`.
 type QueuesServer interface {
 	// Adds an item. Needs only the permission to write.
 	Put(context.Context, *PutItemRequest) (*PutItemResponse, error)

@@ -39,7 +39,7 @@ const (
 // A process calls `Register` in a loop, always with its current session, its own record and the last `state`. It
 // needs no watch. When its record or its session changes, it cancels the call that waits, and makes the next one.
 //
-// The calls need release level 6; see `Queues` for the errors below it.
+// The calls need release level 6; see `Features`.
 type RegistryClient interface {
 	// Brings the key in line with the request. The first call of a registration, which has no `state`, replaces the
 	// record of any other process. An unchanged record costs no write. Safe to repeat. Fails with SESSION_NOT_FOUND if
@@ -92,7 +92,7 @@ func (c *registryClient) Deregister(ctx context.Context, in *DeregisterRequest, 
 // A process calls `Register` in a loop, always with its current session, its own record and the last `state`. It
 // needs no watch. When its record or its session changes, it cancels the call that waits, and makes the next one.
 //
-// The calls need release level 6; see `Queues` for the errors below it.
+// The calls need release level 6; see `Features`.
 type RegistryServer interface {
 	// Brings the key in line with the request. The first call of a registration, which has no `state`, replaces the
 	// record of any other process. An unchanged record costs no write. Safe to repeat. Fails with SESSION_NOT_FOUND if

@@ -492,10 +492,7 @@ type Header struct {
 	SeveralSites bool `protobuf:"varint,7,opt,name=several_sites,json=severalSites,proto3" json:"several_sites,omitempty"`
 	// The member's reading of the log time, for `WriteOptions.not_after_ms`. It is no date. 0 until all members have
 	// release 0.4.
-	LogTimeMs uint64 `protobuf:"varint,8,opt,name=log_time_ms,json=logTimeMs,proto3" json:"log_time_ms,omitempty"`
-	// The release level as far as the member knows it; 0 from members before release 0.6. From 6 on, all members have
-	// the calls of that level. It can fall only if the cluster is restored or replaced.
-	ReleaseLevel  uint32 `protobuf:"varint,9,opt,name=release_level,json=releaseLevel,proto3" json:"release_level,omitempty"`
+	LogTimeMs     uint64 `protobuf:"varint,8,opt,name=log_time_ms,json=logTimeMs,proto3" json:"log_time_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -582,13 +579,6 @@ func (x *Header) GetSeveralSites() bool {
 func (x *Header) GetLogTimeMs() uint64 {
 	if x != nil {
 		return x.LogTimeMs
-	}
-	return 0
-}
-
-func (x *Header) GetReleaseLevel() uint32 {
-	if x != nil {
-		return x.ReleaseLevel
 	}
 	return 0
 }
@@ -1604,7 +1594,7 @@ var File_oarlock_v1_types_proto protoreflect.FileDescriptor
 const file_oarlock_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"\x16oarlock/v1/types.proto\x12\n" +
-	"oarlock.v1\"\x90\x02\n" +
+	"oarlock.v1\"\xeb\x01\n" +
 	"\x06Header\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -1614,8 +1604,7 @@ const file_oarlock_v1_types_proto_rawDesc = "" +
 	"\x05index\x18\x05 \x01(\x04R\x05index\x12\x1a\n" +
 	"\brepeated\x18\x06 \x01(\bR\brepeated\x12#\n" +
 	"\rseveral_sites\x18\a \x01(\bR\fseveralSites\x12\x1e\n" +
-	"\vlog_time_ms\x18\b \x01(\x04R\tlogTimeMs\x12#\n" +
-	"\rrelease_level\x18\t \x01(\rR\freleaseLevel\"a\n" +
+	"\vlog_time_ms\x18\b \x01(\x04R\tlogTimeMs\"a\n" +
 	"\tRequestId\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x1e\n" +
