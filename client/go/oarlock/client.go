@@ -8,8 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"oarlock.test/oarlock.git/client/go/internal/testcluster"
 )
 
 // Client is a client of one Oarlock cluster. It is safe for concurrent use, and a program needs only one.
@@ -69,10 +67,7 @@ type Client struct {
 // NewClient checks the settings and returns a client. It connects at the first call. Call [Client.Shutdown] or
 // [Client.Close] to release its resources.
 func NewClient(config Config) (*Client, error) {
-	if endpoint, isRunning := testcluster.Only(); isRunning && config.usesInheritedCluster() {
-		config.Endpoints = []string{endpoint}
-	}
-	hasInheritedCluster := config.usesInheritedCluster()
+	hasInheritedCluster := config.redirectInTest()
 	hasDefaultTimeout := config.Timeout == 0
 	if err := config.complete(); err != nil {
 		return nil, newError(ErrInvalid, "%v", err)

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -17,7 +18,8 @@ import (
 func startPreviousRelease(t *testing.T) (cluster *oarlocktest.Cluster, upgrade func()) {
 	previous := os.Getenv("OARLOCK_PREVIOUS")
 	if previous == "" {
-		if required := os.Getenv("OARLOCK_REQUIRE"); slices.Contains([]string{"all", "previous-release"}, required) {
+		required := strings.Split(os.Getenv("OARLOCK_REQUIRE"), ",")
+		if slices.Contains(required, "all") || slices.Contains(required, "previous-release") {
 			t.Fatal("OARLOCK_PREVIOUS is not set")
 		}
 		t.Skip("OARLOCK_PREVIOUS is not set")
@@ -56,6 +58,7 @@ func TestWorkContinuesThroughAnUpgrade(t *testing.T) {
 	var methods sync.Map
 	note := func(_ context.Context, call oarlock.CallInfo) { methods.Store(call.Method, call.Err) }
 	client := newTestClient(t, cluster.Endpoint, oarlock.Config{Hooks: oarlock.Hooks{Call: note}})
+	defer client.Close() // before the new member stops
 
 	queue := client.Queue("/mails")
 	must(queue.Put(ctx, []byte("old")))
@@ -81,7 +84,8 @@ func TestWorkContinuesThroughAnUpgrade(t *testing.T) {
 	}))
 
 	wantEqual(t, must(client.Once(ctx, "report", "monday", succeed)), false)
-	must(0, item.Complete(ctx, queue.OpPut([]byte("new"))))
+	must(0, item.Complete(ctx))
+	must(queue.Put(ctx, []byte("new")))
 	wantEqual(t, string(must(queue.Claim(ctx)).Payload), "new")
 	must(0, registration.SetHealth(ctx, oarlock.HealthWarning, ""))
 	must(0, lead.Proclaim(ctx, "new"))

@@ -1,7 +1,9 @@
 package oarlock_test
 
 import (
+	"path/filepath"
 	"testing"
+	"time"
 
 	"oarlock.test/oarlock.git/client/go/oarlock"
 	"oarlock.test/oarlock.git/client/go/oarlocktest"
@@ -114,4 +116,20 @@ func testShutdownDrainsAnInstance(t *testing.T, cluster *oarlocktest.Cluster, cl
 	wantError(t, receive(t, closed), nil)
 	oarlocktest.WaitFor(t, "the deregistration", func() bool { return len(service.All()) == 0 })
 	wantEqual(t, len(service.Expired()), 0)
+}
+
+func TestSavedListKeepsInstancesThatHaveAllExpired(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	cluster := oarlocktest.Start(t)
+	server := newTestClient(t, cluster.Endpoint, oarlock.Config{SessionTimeout: 3 * time.Second})
+	must(server.Register(ctx, "web", "one", "192.0.2.1", 1))
+	path := filepath.Join(t.TempDir(), "web.json")
+	service := must(cluster.Client().ResolveSaved(ctx, "web", path))
+	server.cutOff()
+	oarlocktest.WaitFor(t, "the expiry", func() bool { return len(service.Instances()) == 0 })
+	wantEqual(t, len(service.Expired()), 1)
+	service.Close()
+
+	wantEqual(t, len(must(server.ResolveSaved(ctx, "web", path)).Instances()), 1)
 }

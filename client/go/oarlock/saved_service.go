@@ -31,6 +31,7 @@ type savedService struct {
 
 // ResolveSaved is like [Client.Resolve], but also keeps the instances in a file, so that the program can start during an outage.
 // If the file exists and the cluster does not answer within a second, the service begins with the file's content and its Age.
+// While no instance is usable, the file has those of [Service.Expired].
 //
 // A file that is damaged, or belongs to another service, is [ErrInvalid]. A failure to write it is logged.
 func (c *Client) ResolveSaved(ctx context.Context, service, path string) (*Service, error) {
@@ -124,6 +125,12 @@ func (s *Service) save(c *Client, service, path string) {
 	for _, instance := range s.entries {
 		// Encoding cannot fail for records that were decoded.
 		saved.Instances[instance.Name], _ = json.Marshal(instance)
+	}
+	if !s.hasUsableLocked() {
+		// A program that starts during an outage is better off with instances that may only have been cut off.
+		for _, instance := range s.expired {
+			saved.Instances[instance.Name], _ = json.Marshal(instance.Instance)
+		}
 	}
 	s.mu.RUnlock()
 

@@ -9,25 +9,9 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-
-	"oarlock.test/oarlock.git/client/go/internal/testcluster"
 )
 
 var lineagePattern = regexp.MustCompile(`^[0-9a-fA-F]{32}$`)
-
-// usesInheritedCluster reports whether the environment with which the process has started decides about the cluster.
-func (c *Config) usesInheritedCluster() bool {
-	return len(c.Endpoints) == 0 && c.ConfigFile == "" && c.Context == "" && testcluster.IsEnvironmentInherited()
-}
-
-// checkTestIsolation refuses a call in a test that would reach the cluster of the developer's environment.
-func (c *Client) checkTestIsolation() *Error {
-	if !c.hasInheritedCluster || !testcluster.IsLoaded.Load() {
-		return nil
-	}
-	return newError(ErrInvalid, "a test must not use the cluster of its environment by accident; make the client after "+
-		"oarlocktest.Start while only one test cluster runs, or set Endpoints")
-}
 
 // readSettings completes the program's settings from the variables, and then from the settings file.
 func (c *Config) readSettings() error {
@@ -63,7 +47,7 @@ func (c *Config) readSettings() error {
 }
 
 func (c *Config) readEnvironment() {
-	if endpoints := strings.TrimSpace(os.Getenv("OARLOCK_ENDPOINTS")); endpoints != "" {
+	if endpoints := strings.TrimSpace(os.Getenv("OARLOCK_ENDPOINTS")); endpoints != "" && !isHiddenByTest(endpoints) {
 		c.Endpoints = []string{endpoints}
 	}
 	c.Lineage = cmp.Or(c.Lineage, strings.TrimSpace(os.Getenv("OARLOCK_LINEAGE")))

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -18,7 +19,7 @@ func TestClientsAvoidTheClusterOfTheEnvironment(t *testing.T) {
 	if os.Getenv("IS_CHILD") == "" {
 		inUse := oarlocktest.Start(t)
 		command := exec.Command(os.Args[0], "-test.run="+t.Name())
-		command.Env = append(os.Environ(), "IS_CHILD=1", "OARLOCK_ENDPOINTS="+inUse.Endpoint, "GORACE=atexit_sleep_ms=0")
+		command.Env = append(os.Environ(), "IS_CHILD=1", "OARLOCK_STARTED_BY_TEST=", "OARLOCK_ENDPOINTS="+inUse.Endpoint, "GORACE=atexit_sleep_ms=0")
 		if output, err := command.CombinedOutput(); err != nil {
 			t.Errorf("%v: %s", err, output)
 		}
@@ -48,12 +49,32 @@ func TestClientsAvoidTheClusterOfTheEnvironment(t *testing.T) {
 	if err := put(oarlock.Config{}, "/accident"); err != nil || !strings.Contains(cluster.Run("get", "--prefix", "/"), "/accident") {
 		t.Errorf("the write has not reached the test cluster: %v", err)
 	}
+	if err := put(oarlock.Config{Endpoints: []string{os.Getenv("OARLOCK_ENDPOINTS")}}, "/accident"); err != nil {
+		t.Errorf("a program that reads the variable itself: %v", err)
+	}
+	if exec.Command(filepath.Join(os.Getenv("TEST_PROGRAMS"), "oarlock"), "put", "/accident", "child").Run() == nil {
+		t.Error("a child process has reached a cluster")
+	}
 	_, err := packageClient.Put(t.Context(), "/accident", nil)
 	wantRefusal("a client from before the test", err)
 
 	oarlocktest.Start(t)
 	wantRefusal("with two test clusters", put(oarlock.Config{}, "/accident"))
-	if err := put(oarlock.Config{Endpoints: []string{os.Getenv("OARLOCK_ENDPOINTS")}}, "/intended"); err != nil {
+	if err := put(oarlock.Config{Endpoints: []string{oarlocktest.InheritedEndpoints()}}, "/intended"); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestChildProcessUsesTheClusterThatItsTestNames(t *testing.T) {
+	if os.Getenv("IS_CHILD") != "" {
+		if _, err := packageClient.Put(t.Context(), "/intended", nil); err != nil {
+			t.Fatal(err)
+		}
+		return
+	}
+	command := exec.Command(os.Args[0], "-test.run="+t.Name())
+	command.Env = append(os.Environ(), "IS_CHILD=1", "OARLOCK_ENDPOINTS="+oarlocktest.Start(t).Endpoint, "GORACE=atexit_sleep_ms=0")
+	if output, err := command.CombinedOutput(); err != nil {
+		t.Errorf("%v: %s", err, output)
 	}
 }

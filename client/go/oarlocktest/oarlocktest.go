@@ -6,7 +6,7 @@
 //
 // In a program that imports this package, no client uses the cluster that the inherited environment names, nor 127.0.0.1:2379 by
 // default. A client without Endpoints connects to the test cluster if exactly one runs when the client is made. Otherwise its calls
-// fail. Child processes are not protected: give them the cluster's Endpoint.
+// fail. The package makes OARLOCK_ENDPOINTS invalid, so give child processes the cluster's Endpoint.
 //
 // The package runs the program oarlock from the PATH, or from the folder that the variable TEST_PROGRAMS names. All functions
 // fail the test after an error, so call them from the test's goroutine.
@@ -34,7 +34,11 @@ import (
 // Timeout limits every wait of this package. It is long enough for a loaded machine.
 const Timeout = time.Minute
 
-func init() { testcluster.IsLoaded.Store(true) }
+func init() { testcluster.Isolate() }
+
+// InheritedEndpoints returns the value that OARLOCK_ENDPOINTS had before this package replaced it, for a test that uses that cluster
+// on purpose.
+func InheritedEndpoints() string { return testcluster.InheritedEndpoints }
 
 // Cluster is a cluster of one member that belongs to one test.
 type Cluster struct {

@@ -9,23 +9,53 @@ import (
 	"sync/atomic"
 )
 
-// IsLoaded is true in a program that imports oarlocktest. A client in a package's variable may be older than that.
-var IsLoaded atomic.Bool
+const (
+	endpointsVariable = "OARLOCK_ENDPOINTS"
+	// parentVariable is set in the child processes of a test.
+	parentVariable = "OARLOCK_STARTED_BY_TEST"
+	// Placeholder replaces the endpoints in the environment. It is no valid endpoint, so a child process fails with it.
+	Placeholder = "oarlocktest://give-this-process-the-endpoint-of-a-test-cluster"
+)
 
-var inheritedVariables = clusterVariables()
+// InheritedEndpoints is the value of OARLOCK_ENDPOINTS with which the process has started.
+var InheritedEndpoints = os.Getenv(endpointsVariable)
+
+var (
+	inheritedFile = settingsFile()
+	isIsolated    atomic.Bool
+)
 
 var running struct {
 	sync.Mutex
 	endpoints []string
 }
 
-func clusterVariables() [3]string {
-	return [...]string{os.Getenv("OARLOCK_ENDPOINTS"), os.Getenv("OARLOCK_CONFIG"), os.Getenv("OARLOCK_CONTEXT")}
+func settingsFile() [2]string {
+	return [...]string{os.Getenv("OARLOCK_CONFIG"), os.Getenv("OARLOCK_CONTEXT")}
 }
 
-// IsEnvironmentInherited reports whether the variables that name a cluster are those with which the process has started. A test
-// that changes them has chosen its cluster.
-func IsEnvironmentInherited() bool { return clusterVariables() == inheritedVariables }
+// Isolate hides the cluster of the environment, unless a test has started this process with a cluster of its choice.
+func Isolate() {
+	if os.Getenv(parentVariable) != "" && InheritedEndpoints != Placeholder {
+		return
+	}
+	os.Setenv(parentVariable, "1")
+	os.Setenv(endpointsVariable, Placeholder)
+	isIsolated.Store(true)
+}
+
+// IsIsolated reports whether the cluster of the environment is hidden. A client in a package's variable may be older than that.
+func IsIsolated() bool { return isIsolated.Load() }
+
+// IsEnvironmentInherited reports whether the program has left the variables alone that name a cluster. A test that changes them has
+// chosen its cluster.
+func IsEnvironmentInherited() bool {
+	unchanged := InheritedEndpoints
+	if IsIsolated() {
+		unchanged = Placeholder
+	}
+	return os.Getenv(endpointsVariable) == unchanged && settingsFile() == inheritedFile
+}
 
 // Add records the endpoint of a test cluster until remove is called.
 func Add(endpoint string) (remove func()) {
