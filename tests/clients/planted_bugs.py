@@ -45,7 +45,7 @@ BUGS = [
             "if call.write == nil || call.undecided {",
             "if call.write != nil { rand.Read(call.write.Idempotency.Key) }; if call.write == nil || call.undecided {",
         ),
-        python=Edit("_call.py", '"idempotency": idempotency,', '"idempotency": {**idempotency, "key": encode(os.urandom(16))},'),
+        python=Edit("_call.py", "**fixed_options,", '**fixed_options, "idempotency": {"key": encode(os.urandom(16))},'),
     ),
     PlantedBug(
         "writes have no deadline",
@@ -151,6 +151,12 @@ BUGS = [
         "binding::member_refuses_a_call",
         go=Edit("link.go", 'if l.expectedCluster != "" {', "if false {"),
         python=Edit("_requests.py", "if attempt.expected_cluster else", "if False else"),
+    ),
+    PlantedBug(
+        "shutdown does not wait for running work",
+        "lifecycle::sigterm_repeats_no_work",
+        go=Edit("shutdown.go", "isIdle := c.awaitDrained(", "isIdle := true || c.awaitDrained("),
+        python=Edit("_shutdown.py", "while unfinished := runtime.unfinished_work():", "while unfinished := []:"),
     ),
 ]
 

@@ -21,10 +21,11 @@ SLOTS = 3
 # Names of the pools, and their lock delay and reassign delay in seconds.
 POOL_DELAYS = {"plain": (0, 0), "delayed": (1, 1)}
 # Seconds between two items, and between two runs of the job.
-ITEM_INTERVAL = 0.3
-JOB_PERIOD = 1.0
+ITEM_INTERVAL = 0.5
+JOB_PERIOD = 2.0
 # Seconds that an item and a run take, and that a term and a shard take to stop.
-WORK_SECONDS = 0.2
+WORK_SECONDS = 0.5
+STOP_SECONDS = 0.2
 # No item may become a dead letter, however often its workers are killed.
 ATTEMPTS = 1000
 
@@ -109,10 +110,10 @@ class Application:
         number = next(self._numbers)
         actor = await self.play.direct_actor(f"{name}#{number}", session_timeout=self.session_timeout, timeout=10)
         actor.call("register", "registration", service=self.play.service, instance=name, address="192.0.2.1", port=number)
-        actor.call("lead", "term", name=ELECTION, linger=WORK_SECONDS)
+        actor.call("lead", "term", name=ELECTION, linger=STOP_SECONDS)
         for pool in POOL_DELAYS:
-            actor.call("join_pool", pool, pool=f"/{pool}", instance=name, linger=WORK_SECONDS)
-        actor.call("work", "worker", queue=QUEUE, attempts=ATTEMPTS, seconds=WORK_SECONDS, key="/count")
+            actor.call("join_pool", pool, pool=f"/{pool}", instance=name, linger=STOP_SECONDS)
+        actor.call("work", "worker", queue=QUEUE, attempts=ATTEMPTS, seconds=WORK_SECONDS)
 
         instance = RunningInstance(name, actor, InstanceProcess(actor.name))
         self.current[name] = instance
@@ -156,8 +157,7 @@ class Application:
     def _run_job(self, instance: RunningInstance) -> None:
         hold = f"run-{self._slot}"
         if not instance.is_stopping:
-            fields = {"name": self.play.job, "slot": str(self._slot), "seconds": WORK_SECONDS, "key": "/count"}
-            instance.runs[hold] = instance.actor.call("once", hold, **fields)
+            instance.runs[hold] = instance.actor.call("once", hold, name=self.play.job, slot=str(self._slot), seconds=WORK_SECONDS)
 
     def delays(self) -> dict[str, float]:
         """Returns the election and each shard, with the seconds by which its policy may delay a new owner."""

@@ -9,6 +9,7 @@ from collections import Counter
 from dataclasses import dataclass
 
 from suite.play import Play
+from suite.trace import now
 
 from . import deployment_checks as checks
 from .application import INSTANCES, WORK_SECONDS, Application, seconds_now
@@ -16,6 +17,8 @@ from .command_line import drivers_parser, play_side_by_side, run_and_judge, stag
 from .faults import ClusterWithFaults
 
 SESSION_TIMEOUT = 4
+# Deployments between two lines of progress.
+PROGRESS_INTERVAL = 10
 # Seconds beyond the promised limit in which a machine must find an expired session, grant a hold, and start its work.
 REACTION_SECONDS = 1.0
 
@@ -48,7 +51,7 @@ def draw_plans(chance: random.Random, *, is_orderly: bool) -> list[RestartPlan]:
         restarts[0] = chance.choice([restart for restart in Restart if restart not in ORDERLY_RESTARTS])
     names = chance.sample(INSTANCES, len(INSTANCES))
     return [
-        RestartPlan(name, restart, chance.uniform(0, 0.5), chance.uniform(0, 2 * WORK_SECONDS))
+        RestartPlan(name, restart, chance.uniform(0, 0.5), chance.uniform(0, WORK_SECONDS))
         for name, restart in zip(names, restarts, strict=True)
     ]
 
@@ -99,8 +102,12 @@ async def deploy_repeatedly(application: Application, count: int, reaction_secon
     """Returns the broken promises, and a summary."""
     await application.create()
     await application.until_complete()
+    deployments = []
     async with application.under_load():
-        deployments = [await deploy(application, application.play.random, number) for number in range(1, count + 1)]
+        for number in range(1, count + 1):
+            deployments.append(await deploy(application, application.play.random, number))
+            if number % PROGRESS_INTERVAL == 0:
+                print(f"{application.play.trace.seconds(now()):6.0f} s  {application.play.driver}: {number} deployments", flush=True)
     await application.until_queue_is_empty()
     await application.shut_down()
 
