@@ -5,6 +5,7 @@ import functools
 import os
 import unittest
 from pathlib import Path
+from unittest import mock
 
 from members import STEADY_ELECTIONS, LocalCluster, wait_until
 
@@ -57,10 +58,11 @@ class OldRefusedValueTest(PreviousReleaseTest, test_errors.RefusedValueTest):
 class UpgradeTest(unittest.TestCase):
     def test_open_objects_go_on_and_new_ones_use_the_new_calls(self) -> None:
         member = self.enterContext(previous_cluster()).members["n1"]
+        self.enterContext(mock.patch("oarlock._call._LEVEL_INTERVAL", 0))
         events: list[oarlock.ClientEvent] = []
         client = oarlock.Client(member.url, timeout=TIMEOUT, session_timeout=TIMEOUT, on_event=events.append)
         self.enterContext(client)
-        new_calls = {"Queues/Put", "Queues/Claim", "Jobs/Begin", "Registry/Register", "Locks/FollowLeader"}
+        new_calls = {"Queues/Put", "Queues/Claim", "Jobs/Begin", "Registry/Register", "Leaders/FollowLeader"}
 
         def methods() -> set[str]:
             return {event.method for event in events.copy() if isinstance(event, oarlock.CallEnded)}

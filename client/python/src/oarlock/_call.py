@@ -27,7 +27,7 @@ from ._http import Connection
 from ._members import Choice, Generation
 from ._requests import CANCELLED, NO_API, Attempt
 from ._settings import Endpoint
-from ._wire import Json, cluster_of, encode, get_int
+from ._wire import Json, encode, get_int
 
 if TYPE_CHECKING:
     from ._transport import Transport
@@ -43,6 +43,9 @@ BACKGROUND_EXTRA_TIME = 4.0
 LONGEST_SERVER_WAIT = 5.0
 # The release level with the calls for queues, jobs, registrations, departures and leaders.
 _THIN_CLIENT_LEVEL = 6
+# Seconds after which the client asks again whether a lower level has risen.
+_LEVEL_INTERVAL = 5.0
+_GET_FEATURES = "Features/Get"
 LIST_MEMBERS = "Cluster/ListMembers"
 SESSION_STREAMS = ("Locks/FollowSession", "Pools/FollowMember")
 # The size for which a write's attempt gets another second. A write that is cut off would have an unknown outcome.
@@ -99,9 +102,11 @@ class Call:
     def needs_fallback(self) -> bool:
         """Returns whether a member may lack the calls of release 0.6. To try one could leave its outcome unknown."""
         transport = self.transport
-        if transport.tracker.cluster_id not in transport.generation.levels:
-            self._ask_for_header()
-        return transport.generation.levels.get(transport.tracker.cluster_id, 0) < _THIN_CLIENT_LEVEL
+        level, asked_at = transport.generation.levels.get(transport.tracker.cluster_id, (0, -math.inf))
+        if level < _THIN_CLIENT_LEVEL and now() - asked_at >= _LEVEL_INTERVAL:
+            level = self._ask_for_level()
+            self.generation.levels[transport.tracker.cluster_id] = (level, now())
+        return level < _THIN_CLIENT_LEVEL
 
     def renewed(self) -> "Call":
         """Returns the same call with its whole timeout."""
@@ -223,7 +228,7 @@ class Call:
         generation = self.transport.generation
         clock = generation.log_clock
         if not clock.is_known:
-            self._ask_for_header()
+            self._ask_for_log_time()
         attempts = WriteAttempts()
 
         def send(attempt: Attempt) -> Json:
@@ -292,13 +297,11 @@ class Call:
 
         response = self._without_effect(LIST_MEMBERS, send, extra_time)
         self.generation.log_clock.set_first(get_int(response.get("header", {}), "log_time_ms"))
-        self._note_level(response)
         if self.generation is transport.generation:
             transport.learn_members(response)
         return response
 
-    def _ask_for_header(self) -> None:
-        """Learns the log time and the release level."""
+    def _ask_for_log_time(self) -> None:
         try:
             self.list_members()
         except Error as error:
@@ -306,14 +309,20 @@ class Call:
             if error.code != "PERMISSION_DENIED":
                 raise
 
-    def _note_level(self, response: Json) -> None:
-        if cluster := cluster_of(response):
-            levels = self.generation.levels
-            levels[cluster] = max(levels.get(cluster, 0), get_int(response["header"], "release_level"))
+    def _ask_for_level(self) -> int:
+        def send(attempt: Attempt) -> int:
+            try:
+                return get_int(self.transport.exchange(attempt, _GET_FEATURES, {}), "release_level")
+            except Error as error:
+                # A member before release 0.6 lacks the call, and has not failed.
+                if error.code != NO_API:
+                    raise
+                return 0
+
+        return self._without_effect(_GET_FEATURES, send)
 
     def _succeeded(self, response: Json) -> Json:
         transport = self.transport
-        self._note_level(response)
         transport.members.succeeded(self._choice.endpoint)
         transport.last_failure = ""
         transport.unanswered_since = math.inf

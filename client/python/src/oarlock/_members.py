@@ -22,8 +22,8 @@ class Generation:
     # The number of replacements before it. Generations with the same number have the same data.
     replacements: int
     log_clock: LogClock
-    # The highest release level that each cluster has shown, by its id. A failover may lead to a site that is behind.
-    levels: dict[int, int] = field(default_factory=dict)
+    # The release level and the time of that answer, by cluster id. A failover may lead to a site that is behind.
+    levels: dict[int, tuple[int, float]] = field(default_factory=dict)
 
 
 @dataclass(eq=False, slots=True)

@@ -491,7 +491,7 @@ class PoolMember:
                         fallback.begin_drain(call, self._names)
                     is_finished = not fallback.has_successor(call, self._names)
                 else:
-                    is_finished = bool(call.write("Pools/Depart", self._identity(session)).get("finished"))
+                    is_finished = bool(call.write("Departures/Depart", self._identity(session)).get("finished"))
                 if is_finished:
                     return
                 has_asked = True

@@ -205,7 +205,7 @@ class InstanceRegistration:
         else:
             if not self._has_started and self._end is None:
                 self._end_earlier_registration()
-            self._has_started = True
+                self._has_started = True
             self._value = value
             for written in waiters:
                 written.finish(None)

@@ -96,7 +96,7 @@ class KeyStream(WatchStream[list[Event]]):
 
 
 class LeaderStream(Stream[Leader | None]):
-    method = "Locks/FollowLeader"
+    method = "Leaders/FollowLeader"
 
     def __init__(self, current_transport: Callable[[], Transport], name: Data) -> None:
         super().__init__(current_transport)

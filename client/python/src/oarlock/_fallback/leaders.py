@@ -1,4 +1,4 @@
-"""`Locks.FollowLeader` by a read and a watch."""
+"""`Leaders.FollowLeader` by a read and a watch."""
 
 from collections.abc import Callable
 

@@ -1,4 +1,4 @@
-"""`Pools.Depart` by the operator's request. If the process is killed meanwhile, its instance stays draining."""
+"""`Departures.Depart` by the operator's request. If the process is killed meanwhile, its instance stays draining."""
 
 from .._call import Call
 from .._wire import Json, get_int
