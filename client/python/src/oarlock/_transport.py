@@ -154,7 +154,11 @@ class Transport:
         try:
             response = _exchange_on(connection, attempt, method, request)
         except BaseException:
-            self._keep_alive_connections.discard(connection)
+            # After a refusal, as during a pause, the connection stays only as long as its member is in use.
+            if attempt.choice is self.members.current:
+                self._keep_alive_connections.put_back(attempt.choice, connection)
+            else:
+                self._keep_alive_connections.discard(connection)
             raise
         self._keep_alive_connections.keep(attempt.choice, connection)
         return response
