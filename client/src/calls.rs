@@ -30,6 +30,8 @@ pub(crate) const PAUSED_RETRY: Duration = Duration::from_millis(250);
 /// Divisor of a call's remaining time: after a third of it, the call is also sent to another member, because the first
 /// one may be alive but cut off from the rest of the cluster.
 const TRIES_PER_DEADLINE: u32 = 3;
+/// Time limit of a long poll, with its retries.
+const LONG_POLL_DEADLINE: Duration = Duration::from_secs(25);
 
 /// Function that sends the request over a connection, and stores the response.
 type SendRequest<'a> = dyn Fn(CallConnection) -> BoxFuture<'a, std::result::Result<(), Status>> + Sync + 'a;
@@ -224,6 +226,11 @@ impl Client {
         RetriedCall::new(self, repeatable).run(&send).await?;
         let response = stored.into_inner().unwrap_or_else(PoisonError::into_inner);
         Ok(response.expect("a successful attempt has stored its response"))
+    }
+
+    /// Returns a copy of the client whose calls have time for a whole [long poll](CallConnection::wait_ms).
+    pub(crate) fn for_long_polls(&self) -> Self {
+        self.with_deadline(LONG_POLL_DEADLINE)
     }
 
     /// Returns the connection in use, for a stream.

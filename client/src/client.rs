@@ -3,8 +3,11 @@
 use crate::credentials::{Credentials, Login};
 use crate::endpoints::{ConnectOptions, Endpoints};
 use crate::error::Result;
+use crate::health::HealthMonitor;
 use crate::members_file::MembersFile;
 use crate::milliseconds::{TIME_LIMIT_MAX, whole_ms};
+use crate::release_level::KnownReleaseLevel;
+use crate::shutdown::ClientLifecycle;
 use oarlock_proto::v1;
 use oarlock_tls::Tls;
 use std::net::IpAddr;
@@ -22,6 +25,7 @@ pub struct Client {
     pub(crate) inner: Arc<ClientInner>,
 }
 
+#[derive(Clone)]
 pub(crate) struct ClientInner {
     pub(crate) endpoints: Arc<Endpoints>,
     pub(crate) options: ClientBuilder,
@@ -30,6 +34,9 @@ pub(crate) struct ClientInner {
     /// client does so itself.
     pub(crate) discovery_client: Option<Client>,
     members_file: Option<Arc<MembersFile>>,
+    pub(crate) lifecycle: Arc<ClientLifecycle>,
+    pub(crate) health: Arc<HealthMonitor>,
+    pub(crate) release_level: Arc<KnownReleaseLevel>,
 }
 
 /// Options of a new client. Created by [`Client::builder`].
@@ -179,7 +186,16 @@ impl ClientBuilder {
         let endpoints = Arc::new(Endpoints::new(urls, first, self.connect.clone())?);
         let login = self.credentials.clone().map(Login::new).transpose()?.map(Arc::new);
         let members_file = self.members_file.as_deref().map(MembersFile::open).transpose()?.map(Arc::new);
-        let inner = ClientInner { endpoints, options: self, login, discovery_client: None, members_file };
+        let inner = ClientInner {
+            endpoints,
+            options: self,
+            login,
+            discovery_client: None,
+            members_file,
+            lifecycle: Arc::default(),
+            health: Arc::default(),
+            release_level: Arc::default(),
+        };
         let client = Client { inner: Arc::new(inner) };
         if let Some(file) = &client.inner.members_file {
             client.remember_members(file);
@@ -242,10 +258,7 @@ impl Client {
     }
 
     fn with_options(&self, options: ClientBuilder) -> Self {
-        let (endpoints, login) = (self.inner.endpoints.clone(), self.inner.login.clone());
-        let discovery_client = self.inner.discovery_client.clone();
-        let members_file = self.inner.members_file.clone();
-        Self { inner: Arc::new(ClientInner { endpoints, options, login, discovery_client, members_file }) }
+        Self { inner: Arc::new(ClientInner { options, ..ClientInner::clone(&self.inner) }) }
     }
 
     /// Returns a copy of the client that sends this token with its calls, in place of its own credentials. Both share
@@ -267,12 +280,9 @@ impl Client {
         let credentials = Credentials::token(token);
         let login = Some(Arc::new(Login::new(credentials.clone())?));
         let options = self.inner.options.clone().credentials(credentials);
-        let endpoints = self.inner.endpoints.clone();
         let discovery_client = self.inner.discovery_client.clone().or_else(|| Some(self.clone()));
-        let members_file = self.inner.members_file.clone();
-        Ok(Self {
-            inner: Arc::new(ClientInner { endpoints, options, login, discovery_client, members_file }),
-        })
+        let inner = ClientInner { options, login, discovery_client, ..ClientInner::clone(&self.inner) };
+        Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Returns a copy of the client with another time limit for each call; see [`ClientBuilder::deadline`].
@@ -321,10 +331,13 @@ impl Client {
 
     /// Returns a new name, by which the servers remember one write that is made without a session.
     pub(crate) fn new_idempotency_key(&self) -> Option<v1::IdempotencyKey> {
-        let retention = self.inner.options.remember_writes?;
-        let key: [u8; 16] = rand::random();
-        Some(v1::IdempotencyKey { key: key.to_vec().into(), retain_ms: whole_ms(retention) })
+        self.inner.options.remember_writes.map(random_idempotency_key)
     }
+}
+
+pub(crate) fn random_idempotency_key(retention: Duration) -> v1::IdempotencyKey {
+    let key: [u8; 16] = rand::random();
+    v1::IdempotencyKey { key: key.to_vec().into(), retain_ms: whole_ms(retention) }
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@
 //! The client warns through the crate [`log`] when it cannot reach its cluster, or [changes](cluster_change) it.
 //!
 //! Modules in reading order: [`error`], [`types`], [`client`], [`credentials`], [`kv`], [`txn`],
-//! [`session`], [`watch`], [`history`], [`lock`], [`election`], [`fencing`], [`pool`], [`cluster`], [`auth`],
+//! [`session`], [`watch`], [`history`], [`lock`], [`election`], [`once`], [`fencing`], [`pool`], [`cluster`], [`auth`],
 //! [`upgrade`], [`site`], [`offline`], [`recipes`], [`registry`], [`secure`].
 
 mod atomic_file;
@@ -46,6 +46,7 @@ mod endpoints;
 mod environment;
 pub mod error;
 pub mod fencing;
+mod health;
 mod hedging;
 pub mod history;
 pub mod kv;
@@ -57,9 +58,11 @@ mod members_file;
 #[doc(hidden)]
 pub mod milliseconds;
 pub mod offline;
+pub mod once;
 pub mod pool;
 pub mod recipes;
 pub mod registry;
+mod release_level;
 mod repeated_write;
 mod rpc;
 pub mod secure;
@@ -67,6 +70,7 @@ pub mod session;
 // Shared with the command line. It is not part of the API.
 #[doc(hidden)]
 pub mod settings_file;
+mod shutdown;
 pub mod site;
 mod target;
 pub mod txn;

@@ -24,6 +24,9 @@ use tonic::client::Grpc;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
+/// Longest time for which a member holds a long poll.
+const LONG_POLL_MS_MAX: u32 = 5_000;
+
 /// Future response of a server.
 pub(crate) type ResponseFuture<T> = BoxFuture<'static, Result<Response<T>, Status>>;
 
@@ -43,6 +46,11 @@ impl CallConnection {
     pub(crate) fn timeout_ms(&self, longest_ms: u32) -> u32 {
         let in_time = self.time_left.as_millis() * 9 / 10;
         u32::try_from(in_time).unwrap_or(u32::MAX).clamp(1, longest_ms)
+    }
+
+    /// Returns how long the server may hold a long poll. After a third of its time, a call takes the member for cut off.
+    pub(crate) fn wait_ms(&self) -> u32 {
+        u32::try_from(self.time_left.as_millis() / 5).unwrap_or(u32::MAX).clamp(1, LONG_POLL_MS_MAX)
     }
 }
 
@@ -179,6 +187,9 @@ macro_rules! services {
 
 services! {
     v1, new;
+    features {
+        get(GetFeaturesRequest) -> v1::GetFeaturesResponse;
+    }
     kv {
         range(RangeRequest) -> v1::RangeResponse;
         put(PutRequest) -> v1::PutResponse;
@@ -274,6 +285,26 @@ services! {
     coverage {
         wait_until_covered(WaitUntilCoveredRequest) -> v1::WaitUntilCoveredResponse;
     }
+}
+
+/// Defines a function for each unary method of release level 6.
+macro_rules! recipe_calls {
+    ($($method:ident($request:ident) -> $response:ident;)*) => {$(
+        pub(crate) fn $method(connection: CallConnection, request: v1::$request) -> ResponseFuture<v1::$response> {
+            crate::release_level::retry_if_behind(unary(connection, AuthenticatedCall::new, &request))
+        }
+    )*};
+}
+
+recipe_calls! {
+    claim_item(ClaimItemRequest) -> ClaimItemResponse;
+    wait_for_item(WaitForItemRequest) -> WaitForItemResponse;
+    finish_item(FinishItemRequest) -> FinishItemResponse;
+    depart_pool(DepartPoolRequest) -> DepartPoolResponse;
+    register(RegisterRequest) -> RegisterResponse;
+    deregister(DeregisterRequest) -> DeregisterResponse;
+    begin_job(BeginJobRequest) -> BeginJobResponse;
+    end_job(EndJobRequest) -> EndJobResponse;
 }
 
 // Calls that must work while there is no leader, and so no login.

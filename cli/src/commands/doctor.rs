@@ -22,8 +22,12 @@ const PENDING: &str = "JUST NOW";
 const MAJORITY_CODES: [FindingCode; 3] =
     [FindingCode::NoMajority, FindingCode::NoLeader, FindingCode::MajorityAtRisk];
 /// Findings that a restart does not make worse, or even ends. They must not hold up an upgrade.
-const UNAFFECTED_CODES: [FindingCode; 3] =
-    [FindingCode::JobOverdue, FindingCode::ClientCertificateEnds, FindingCode::TrustDiffers];
+const UNAFFECTED_CODES: [FindingCode; 4] = [
+    FindingCode::JobOverdue,
+    FindingCode::ClientCertificateEnds,
+    FindingCode::TrustDiffers,
+    FindingCode::ShardsUnowned,
+];
 /// End of the advice for endpoints that disagree. The old site's members alone would hide a split brain.
 const WHICH_MEMBERS: &str = "one cluster only (after a failover, the site that has taken over)";
 /// Smallest number of voters that keeps a majority without one of them.

@@ -3,7 +3,7 @@
 use super::leadership::Leadership;
 use super::observe::{Observation, Observer};
 use crate::error::{Error, Result};
-use crate::lock::{Busy, Claim, ClaimHandle, ClaimRequest, Hold, Waiting};
+use crate::lock::{Busy, Claim, ClaimRequest, Hold, Waiting};
 use crate::milliseconds::whole_ms;
 use crate::session::Session;
 use crate::types::Token;
@@ -95,7 +95,7 @@ impl Campaign {
     /// # Errors
     /// [`Error::Rejected`] with its [`refusal`](Error::refusal) for an invalid request.
     pub async fn stand(self) -> Result<Candidate> {
-        let waiting = Waiting::answered(ClaimHandle::begin(&self.session, self.request)).await?;
+        let waiting = Waiting::begin(&self.session, self.request).await?;
         Ok(Candidate { waiting })
     }
 

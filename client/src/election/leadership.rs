@@ -50,6 +50,11 @@ impl Leadership {
         self.hold.lost()
     }
 
+    /// Completes when the leader should finish and resign; see [`Hold::stopping`].
+    pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.hold.stopping()
+    }
+
     /// Returns the refusal because of which the leadership was lost; see [`Hold::refusal`].
     pub fn refusal(&self) -> Option<crate::Error> {
         self.hold.refusal()

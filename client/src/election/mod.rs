@@ -26,6 +26,7 @@
 //! [`lock`](crate::lock) also applies to elections.
 
 mod campaign;
+mod fallback;
 mod leadership;
 mod observe;
 

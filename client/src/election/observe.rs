@@ -1,25 +1,30 @@
 //! Observation of elections: the current leader and later ones, without a candidacy.
 
 use crate::client::Client;
-use crate::error::Result;
+use crate::credentials::LoginToken;
+use crate::endpoints::{ClusterEpoch, EndpointConnection, MESSAGE_BYTES_MAX, StreamBackoff};
+use crate::error::{Error, Result};
 use crate::lock::{Claim, ObjectInfo, Place, PlaceState};
+use crate::release_level::{RecipeProtocol, unavailable_if_behind};
 use crate::types::Token;
-use crate::watch::WatchHandle;
 use bytes::Bytes;
-use futures::Stream;
-use oarlock_proto::v1::{self, object_event::Event, watch_frame::Kind};
+use futures::{Stream, TryFutureExt};
+use oarlock_proto::v1::{self, leaders_client::LeadersClient};
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// Capacity of the queue to a slow consumer. When the queue is full, the server waits, too.
 const WAITING_MAX: usize = 16;
+/// Time without a message after which a stream is replaced. A member that reaches a majority sends one every 2 s.
+const SILENCE_MAX: Duration = Duration::from_secs(6);
 
 /// Election, for clients that are not candidates.
 #[derive(Clone)]
 pub struct Observer {
-    client: Client,
-    name: Bytes,
+    pub(super) client: Client,
+    pub(super) name: Bytes,
 }
 
 impl Client {
@@ -73,7 +78,14 @@ impl Observer {
     /// then it continues with the latest state.
     pub fn observe(&self) -> Observation {
         let (seen, receiver) = mpsc::channel(WAITING_MAX);
-        let watching = ObservationTask { observer: self.clone(), seen, last: None };
+        let watching = ObservationTask {
+            observer: self.clone(),
+            seen,
+            last: None,
+            position: None,
+            token: LoginToken::default(),
+            backoff: StreamBackoff::default(),
+        };
         let task = tokio::spawn(watching.run());
         Observation { seen: receiver, task }
     }
@@ -102,86 +114,79 @@ impl Drop for Observation {
     }
 }
 
-struct ObservationTask {
-    observer: Observer,
+pub(super) struct ObservationTask {
+    pub(super) observer: Observer,
     seen: mpsc::Sender<Result<Observed>>,
     last: Option<Observed>,
+    /// Revision up to which all changes were delivered, and the epoch in which it counts.
+    position: Option<(u64, ClusterEpoch)>,
+    /// Token with which the latest stream was opened.
+    token: LoginToken,
+    backoff: StreamBackoff,
 }
 
 /// Error: the consumer has dropped the observation.
-struct ObservationDropped;
+pub(super) struct ObservationDropped;
 
 impl ObservationTask {
     async fn run(mut self) {
+        let client = self.observer.client.clone();
         loop {
-            match self.watch().await {
-                Ok(Ok(())) => {} // start again
-                Ok(Err(error)) if error.is_passing() => {
-                    tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+            let outcome = match client.recipe_protocol().await {
+                Ok(RecipeProtocol::Calls) => self.follow().await,
+                Ok(RecipeProtocol::Fallback) => {
+                    let Ok(outcome) = self.watch().await else { return };
+                    outcome
                 }
-                Ok(Err(error)) => {
+                Err(error) => Err(error),
+            };
+            match outcome {
+                Err(error) if !error.is_passing() => {
                     let _ = self.seen.send(Err(error)).await;
                     return;
                 }
-                Err(ObservationDropped) => return,
+                Ok(()) | Err(_) => self.backoff.wait().await,
             }
         }
     }
 
-    /// Reads the leader and watches from there, until the watch's history is compacted (`Ok(Ok)`).
-    async fn watch(&mut self) -> std::result::Result<Result<()>, ObservationDropped> {
+    /// Delivers the leaders of one stream, until it ends.
+    async fn follow(&mut self) -> Result<()> {
+        let client = self.observer.client.clone();
+        let connection = client.connection_for_stream().await?;
+        let Err(error) = client.run_stream(&connection, self.follow_on(connection.clone())).await else {
+            return Ok(());
+        };
+        Err(client.renew_after(error, &self.token).await)
+    }
+
+    async fn follow_on(&mut self, connection: EndpointConnection) -> Result<()> {
         let Observer { client, name } = self.observer.clone();
-        let epoch = client.inner.endpoints.epoch();
-        let (object, revision) = match client.locks().describe_page(name.clone(), 0, 0).await {
-            Ok(read) => read,
-            Err(error) => return Ok(Err(error)),
-        };
-        let leader = object.and_then(|object| leader_of(&object, &name));
-        self.see(leader.map_or(Observed::Vacant, Observed::Leader)).await?;
-        let create = v1::WatchCreate {
-            watch_id: 1,
-            start_revision: revision + 1,
-            object: name,
-            holders: true,
-            ..Default::default()
-        };
-        let mut following = WatchHandle::begin(client, create, epoch, None, objects);
-        while let Some(events) = following.next().await {
-            match events {
-                Ok(events) => {
-                    for event in events {
-                        if let Some(observed) = self.after(event) {
-                            self.see(observed).await?;
-                        }
-                    }
+        let epoch = connection.channel.epoch;
+        let after =
+            self.position.filter(|(_, earlier)| *earlier == epoch).map_or(0, |(revision, _)| revision);
+        self.token = client.login_token();
+        let request = self.token.authorize(v1::FollowLeaderRequest { name: name.clone(), after });
+        let mut service =
+            LeadersClient::new(connection.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let opening = service.follow_leader(request).map_err(unavailable_if_behind);
+        let mut incoming = client.open_stream(connection, opening).await?;
+
+        let ended = || Error::Unknown { message: "the stream of leaders has ended, or is silent".into() };
+        loop {
+            let message = tokio::time::timeout(SILENCE_MAX, incoming.message()).await.map_err(|_| ended())?;
+            let states = message.map_err(|status| Error::from_status(&status))?.ok_or_else(ended)?;
+            self.backoff.reset();
+            for state in states.leaders {
+                if self.see(observed(state, &name)).await.is_err() {
+                    return Ok(());
                 }
-                Err(error) if error.code() == Some(v1::ErrorCode::Compacted) => return Ok(Ok(())),
-                Err(error) => return Ok(Err(error)),
             }
-        }
-        Ok(Ok(()))
-    }
-
-    /// Returns the observed change that an event means, if any.
-    fn after(&self, event: v1::ObjectEvent) -> Option<Observed> {
-        let leader = |claim: Option<v1::Claim>, value, token| {
-            let token = Token::of_election(event.name.clone(), token);
-            Observed::Leader(Leader { claim: claim.unwrap_or_default().into(), value, token })
-        };
-        match event.event? {
-            Event::Granted(granted) => Some(leader(granted.claim, granted.metadata, event.revision)),
-            Event::Proclaimed(new) => Some(leader(new.claim, new.metadata, new.token)),
-            Event::Vacant(_) => Some(Observed::Vacant),
-            Event::Queued(_)
-            | Event::Left(_)
-            | Event::Lost(_)
-            | Event::Changed(_)
-            | Event::RevocationRequested(_)
-            | Event::Elapsed(_) => None,
+            self.position = Some((states.header.unwrap_or_default().revision, epoch));
         }
     }
 
-    async fn see(&mut self, observed: Observed) -> std::result::Result<(), ObservationDropped> {
+    pub(super) async fn see(&mut self, observed: Observed) -> std::result::Result<(), ObservationDropped> {
         if self.last.as_ref() == Some(&observed) {
             return Ok(());
         }
@@ -190,15 +195,15 @@ impl ObservationTask {
     }
 }
 
-/// Extracts the events from a frame of a lock's watch.
-fn objects(kind: Kind) -> Option<Vec<v1::ObjectEvent>> {
-    match kind {
-        Kind::Events(events) => Some(events.objects),
-        Kind::Created(_) | Kind::Progress(_) | Kind::Resync(_) | Kind::Cancelled(_) => None,
+fn observed(state: v1::LeaderState, name: &Bytes) -> Observed {
+    if state.token == 0 {
+        return Observed::Vacant;
     }
+    let token = Token::of_election(name.clone(), state.token);
+    Observed::Leader(Leader { claim: state.claim.unwrap_or_default().into(), value: state.value, token })
 }
 
-fn leader_of(object: &ObjectInfo, name: &Bytes) -> Option<Leader> {
+pub(super) fn leader_of(object: &ObjectInfo, name: &Bytes) -> Option<Leader> {
     let holder = object.holders.first()?;
     let PlaceState::Holding { token, .. } = holder.state else { return None };
     let token = Token::of_election(name.clone(), token);

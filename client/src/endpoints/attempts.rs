@@ -7,6 +7,9 @@ use crate::error::{Error, Result};
 use futures::future::BoxFuture;
 use std::time::{Duration, Instant};
 
+/// Number of overlapping connections with which a stream looks for a member that answers, behind one endpoint.
+const STAGGERED_TRIES: u32 = 4;
+
 impl Endpoints {
     /// Returns the time limit for connecting to one endpoint. If there is only one, it gets all the time that is left.
     pub(crate) fn connect_timeout(&self, time_left: Duration) -> Duration {
@@ -104,7 +107,21 @@ impl Endpoints {
         let has_others = self.lock().urls.len() > 1;
         let connect =
             if has_others { answer_timeout.min(self.options.timeout) } else { self.options.timeout };
-        self.note_attempt(url, self.open(url, OpenLimits { connect, answer: answer_timeout }).await)
+
+        // A single endpoint may be a balancer, which still sends some connections to a frozen member. Tries in sequence
+        // would be too few before the session expires. A healthy endpoint gets only one, however slow it is.
+        let may_be_balancer = self.given.len() == 1 && self.lock().backoff.has_failed();
+        let tries = if may_be_balancer { STAGGERED_TRIES } else { 1 };
+        let open = |position: u32| {
+            Box::pin(async move {
+                if position > 0 {
+                    tokio::time::sleep(answer_timeout / STAGGERED_TRIES * position).await;
+                }
+                self.open(url, OpenLimits { connect, answer: answer_timeout }).await
+            })
+        };
+        let (opened, ..) = futures::future::select_all((0..tries).map(open)).await;
+        self.note_attempt(url, opened)
     }
 
     /// Returns the best endpoint for a separate connection, after the pause that failed attempts have caused.

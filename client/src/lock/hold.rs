@@ -6,6 +6,7 @@ use super::claim_task::ClaimHandle;
 use crate::error::{Error, Result};
 use crate::milliseconds::whole_ms;
 use crate::session::SessionValidity;
+use crate::shutdown::WorkPermit;
 use crate::types::Token;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -25,6 +26,8 @@ pub struct Hold {
     pub(super) granted: Vec<Token>,
     /// The number of lapses of the session's validity before this grant.
     pub(super) lapses: u64,
+    /// `None` if a shutdown waits for something else than for this value to be dropped.
+    pub(crate) permit: Option<WorkPermit>,
 }
 
 impl Hold {
@@ -101,6 +104,12 @@ impl Hold {
                 }
             }
         }
+    }
+
+    /// Completes when the holder should finish and release the lock, because the client
+    /// [shuts down](crate::Client::shutdown_within). The lock stays valid meanwhile.
+    pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.handle.session.client().stopping()
     }
 
     /// Returns the servers' refusal to let this client watch the lock, if the lock was lost because of it. A holder needs

@@ -68,7 +68,7 @@ impl Locks {
         }
     }
 
-    async fn page(
+    pub(crate) async fn page(
         &self,
         prefix: Bytes,
         after: Bytes,
@@ -91,29 +91,7 @@ impl Locks {
         }
     }
 
-    /// Returns one lock, with a page of its queue, and the revision that was read. A watch from the next revision on
-    /// misses nothing.
-    pub(crate) async fn describe_page(
-        &self,
-        name: Bytes,
-        skip: u64,
-        limit: u64,
-    ) -> Result<(Option<ObjectInfo>, u64)> {
-        loop {
-            match self.existing(name.clone(), skip, limit).await {
-                Ok((found, revision)) => return Ok((Some(found.into()), revision)),
-                Err(error) if error.is_refused(Reason::NobodyHolds) => {}
-                Err(error) => return Err(error),
-            }
-            // A refusal does not contain a revision, but a list does.
-            let (page, revision) = self.page(name.clone(), Bytes::new(), 1).await?;
-            if page.objects.iter().all(|object| object.name != name) {
-                return Ok((None, revision));
-            }
-        }
-    }
-
-    async fn existing(&self, name: Bytes, skip: u64, limit: u64) -> Result<(v1::ObjectInfo, u64)> {
+    pub(crate) async fn existing(&self, name: Bytes, skip: u64, limit: u64) -> Result<(v1::ObjectInfo, u64)> {
         read!(self, describe, v1::DescribeObjectRequest { name, skip, limit, options: None }, Described)
     }
 

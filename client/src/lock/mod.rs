@@ -48,7 +48,7 @@ mod request;
 mod waiting;
 
 pub use claim::{Claim, LossCause, Lost, RevocationRequest};
-pub(crate) use claim_task::{ClaimHandle, ClaimRequest};
+pub(crate) use claim_task::ClaimRequest;
 pub use hold::Hold;
 pub use info::{Mode, ObjectInfo, ObjectKind, ObjectSummary, Place, PlaceState, Wait, WaitGraph};
 pub use locks::Locks;

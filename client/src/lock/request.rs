@@ -1,6 +1,6 @@
 //! Requests for locks and semaphores.
 
-use super::claim_task::{ClaimHandle, ClaimRequest};
+use super::claim_task::ClaimRequest;
 use super::hold::Hold;
 use super::info::Place;
 use super::waiting::Waiting;
@@ -197,7 +197,7 @@ impl Lock {
         let mut request = self.request.clone();
         request.acquire.wait = wait;
         let session = self.session.clone();
-        async move { Waiting::answered(ClaimHandle::begin(&session, request)).await }
+        async move { Waiting::begin(&session, request).await }
     }
 
     /// Returns the holders of a lock; empty if they cannot be read.

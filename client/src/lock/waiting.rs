@@ -2,9 +2,10 @@
 
 use super::claim::{Claim, LossCause, Lost};
 use super::claim_status::{ClaimPhase, ClaimStatus};
-use super::claim_task::ClaimHandle;
+use super::claim_task::{ClaimHandle, ClaimRequest};
 use super::hold::Hold;
 use crate::error::{Error, Result};
+use crate::session::Session;
 use futures::{Stream, StreamExt};
 use oarlock_proto::v1::{self, object_op::Op, object_refusal::Reason};
 use std::time::Duration;
@@ -25,8 +26,14 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    /// Waits for the server's response to a new claim.
-    pub(crate) async fn answered(handle: ClaimHandle) -> Result<Self> {
+    /// Sends a new claim, and waits for the server's response.
+    pub(crate) async fn begin(session: &Session, request: ClaimRequest) -> Result<Self> {
+        // The block keeps a client that shuts down from sending the claim.
+        let answered = async { Self::answered(ClaimHandle::begin(session, request)).await };
+        session.client().inner.lifecycle.unless_stopping(answered).await
+    }
+
+    async fn answered(handle: ClaimHandle) -> Result<Self> {
         let mut status = handle.status.subscribe();
         let answered = |status: &ClaimStatus| !matches!(status.phase, ClaimPhase::Requested);
         let refused = match status.wait_for(answered).await {
@@ -94,11 +101,12 @@ impl Waiting {
     ///
     /// # Errors
     /// [`Error::NotHeld`] if the claim was removed from the queue, [`Error::SessionLost`] if its session
-    /// ended.
+    /// ended, [`Error::is_shutdown`] if the client shuts down.
     pub async fn granted(self) -> Result<Hold> {
         self.settled().await?;
         if self.is_granted() {
-            self.handle.session.confirmed().await?;
+            let session = &self.handle.session;
+            session.client().inner.lifecycle.unless_stopping(session.confirmed()).await?;
         }
         self.into_hold()
     }
@@ -133,10 +141,9 @@ impl Waiting {
             status.grants > earlier_grants
                 || matches!(status.phase, ClaimPhase::Ended(_) | ClaimPhase::Rejected(_))
         };
-        match status.wait_for(settled).await {
-            Ok(_) => Ok(()),
-            Err(_) => Err(self.handle.session.ended_error()),
-        }
+        let session = &self.handle.session;
+        let wait = async { status.wait_for(settled).await.map(drop).map_err(|_| session.ended_error()) };
+        session.client().inner.lifecycle.unless_stopping(wait).await
     }
 
     fn is_granted(&self) -> bool {
@@ -147,7 +154,14 @@ impl Waiting {
         let status = self.handle.status.borrow().clone();
         if status.grants > self.earlier_grants {
             let lapses = self.handle.session.validity().borrow().lapses;
-            return Ok(Hold { handle: self.handle, grant: status.grants, granted: status.tokens, lapses });
+            let permit = Some(self.handle.session.client().inner.lifecycle.begin_work()?);
+            return Ok(Hold {
+                handle: self.handle,
+                grant: status.grants,
+                granted: status.tokens,
+                lapses,
+                permit,
+            });
         }
         let error = match status.phase {
             ClaimPhase::Ended(Lost { cause: LossCause::Expired | LossCause::Closed, .. }) => {

@@ -41,7 +41,7 @@ pub enum Assignment {
     Drain {
         /// The shard.
         shard: Bytes,
-        /// The next owner; `None` if the shard is removed.
+        /// The next owner; `None` if the shard is removed, or if the member departs without a successor.
         to: Option<Bytes>,
         /// Time after which operators see the drain as late, by the servers' clock. The member still owns the shard
         /// then.
@@ -198,6 +198,15 @@ impl ShardAssignments {
         let OwnedPrimary { epoch, .. } = self.owned.remove(shard)?;
         self.releasing.insert(shard.clone(), epoch);
         Some(epoch)
+    }
+
+    /// Asks the program to release all shards that it does not drain yet, because no successor will take them.
+    pub(crate) fn drain_all(&mut self, deadline: SystemTime) -> Vec<Assignment> {
+        let drain = |(shard, primary): (&Bytes, &mut OwnedPrimary)| {
+            let was_draining = std::mem::replace(&mut primary.draining, true);
+            (!was_draining).then(|| Assignment::Drain { shard: shard.clone(), to: None, deadline })
+        };
+        self.owned.iter_mut().filter_map(drain).collect()
     }
 
     /// Removes a release that the log has executed or rejected.

@@ -29,7 +29,7 @@
 //! are no copies, zones or weights, and tokens are simple counters.
 
 use super::assignment::{Assignment, ShardLoss};
-use super::member::{Member, MemberChannels, MemberCommand};
+use super::member::{Member, MemberChannels, MemberCommand, RemainingShards};
 use super::owned::Owned;
 use super::routes::{RouteFeed, Routes};
 use super::slots::slot_name;
@@ -77,6 +77,9 @@ struct FakeMember {
     undelivered: VecDeque<Assignment>,
     changed: Arc<Notify>,
     is_draining: bool,
+    rest: RemainingShards,
+    /// Shards that the member drains without a successor.
+    left_over: Vec<Bytes>,
     drained: Option<tokio::sync::oneshot::Sender<Result<Vec<Bytes>>>>,
     is_over: bool,
 }
@@ -126,6 +129,8 @@ impl FakePool {
             undelivered: VecDeque::new(),
             changed: changed.clone(),
             is_draining: false,
+            rest: RemainingShards::Lost,
+            left_over: Vec::new(),
             drained: None,
             is_over: false,
         };
@@ -248,8 +253,9 @@ impl FakePool {
             MemberCommand::Release { shard, done } => {
                 let _ = done.send(pool.release(name, instance, &shard));
             }
-            MemberCommand::Drain { timeout: _, done } => {
+            MemberCommand::Drain { timeout: _, rest, done } => {
                 pool.drain(instance);
+                pool.member(instance).rest = rest;
                 pool.member(instance).drained = Some(done);
             }
             MemberCommand::Leave { done } => {
@@ -392,7 +398,15 @@ impl FakePoolState {
         };
         let is_done = left.is_empty() || !self.members.iter().any(is_open);
         let Some(member) = self.members.get_mut(instance).filter(|_| is_done) else { return };
-        if let Some(drained) = member.drained.take() {
+        if member.rest == RemainingShards::Drained && !left.is_empty() {
+            if member.left_over.is_empty() {
+                member.left_over.clone_from(&left);
+                for shard in left {
+                    member.tell(Assignment::Drain { shard, to: None, deadline: SystemTime::now() });
+                }
+            }
+        } else if let Some(drained) = member.drained.take() {
+            let left = [left, std::mem::take(&mut member.left_over)].concat();
             self.end(pool, instance, ShardLoss::Closed);
             let _ = drained.send(Ok(left));
         }

@@ -3,8 +3,10 @@
 use super::member::Member;
 use super::member_task::MemberTask;
 use super::owned::Owned;
-use crate::error::Result;
-use crate::session::Session;
+use super::routes::PoolRef;
+use crate::client::Client;
+use crate::error::{Error, Result};
+use crate::session::{Session, SessionBuilder};
 use bytes::Bytes;
 use oarlock_proto::v1;
 use std::time::Duration;
@@ -27,14 +29,15 @@ impl PoolOfSession {
     /// Joins the pool as this instance. The name must be unique in the pool, and the same after a restart of the
     /// program.
     pub fn join(self, instance: impl Into<Bytes>) -> JoinBuilder {
-        let request = v1::JoinPoolRequest {
-            pool: self.pool,
-            instance: instance.into(),
-            session: self.session.id(),
-            capacity: 1,
-            ..Default::default()
-        };
-        JoinBuilder { session: self.session, request, report_every: REPORT_EVERY }
+        JoinBuilder::new(self.session.client().clone(), Some(self.session), self.pool, instance.into())
+    }
+}
+
+impl PoolRef {
+    /// Joins the pool as this instance, with a session of its own, and waits through an outage for that:
+    /// `client.pool("carts").join("carts-7").start().await?`. See [`PoolOfSession::join`].
+    pub fn join(&self, instance: impl Into<Bytes>) -> JoinBuilder {
+        JoinBuilder::new(self.client.clone(), None, self.pool.clone(), instance.into())
     }
 }
 
@@ -44,12 +47,25 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 /// Builder of a member.
 #[must_use = "nothing happens until `start` is awaited"]
 pub struct JoinBuilder {
-    session: Session,
+    /// Session of the caller; `None` if the member opens its own.
+    session: Option<Session>,
+    own_session: SessionBuilder,
     request: v1::JoinPoolRequest,
     report_every: Duration,
 }
 
 impl JoinBuilder {
+    fn new(client: Client, session: Option<Session>, pool: Bytes, instance: Bytes) -> Self {
+        let request = v1::JoinPoolRequest { pool, instance, capacity: 1, ..Default::default() };
+        Self { session, own_session: client.session(), request, report_every: REPORT_EVERY }
+    }
+
+    /// Sets the timeout of the member's own session. Default: 10 s. Does not change a session that the caller provides.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.own_session = self.own_session.timeout(timeout);
+        self
+    }
+
     /// Sets the failure domain. Default: none.
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.request.zone = zone.into();
@@ -87,15 +103,34 @@ impl JoinBuilder {
     ///
     /// # Errors
     /// The rejection by the cluster, for example because the pool does not exist;
-    /// [`Error::SessionLost`](crate::Error::SessionLost).
+    /// [`Error::SessionLost`] if the caller's session ends first; [`Error::is_shutdown`].
     pub async fn start(self) -> Result<Member> {
-        let Self { session, request, report_every } = self;
+        if let Some(session) = &self.session {
+            return self.start_with(session).await;
+        }
+        loop {
+            match self.start_with(&self.own_session.clone().open_when_available().await?).await {
+                Err(Error::SessionLost { .. }) => {}
+                started => return started,
+            }
+        }
+    }
+
+    async fn start_with(&self, session: &Session) -> Result<Member> {
+        let lifecycle = &session.client().inner.lifecycle;
+        let permit = lifecycle.begin_work()?;
+        let request = self.request.clone();
         let owned = Owned::new(request.pool.clone(), session.validity());
         let (member, channels) = Member::new(request.pool.clone(), request.instance.clone(), owned.clone());
-        let (task, started) = MemberTask::new(session, request, owned, channels, report_every);
-        task.start();
-        let gone = |_| crate::Error::Unknown { message: "the member's task ended before it joined".into() };
-        started.await.map_err(gone)??;
+        let (mut task, started) =
+            MemberTask::new(session.clone(), request, owned, channels, self.report_every);
+        if self.session.is_none() {
+            task.own_session();
+        }
+        task.start(permit);
+
+        let gone = |_| Error::Unknown { message: "the member's task ended before it joined".into() };
+        lifecycle.unless_stopping(async { started.await.map_err(gone)? }).await?;
         Ok(member)
     }
 }

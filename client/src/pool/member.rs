@@ -19,7 +19,7 @@ const COMMANDS_MAX: usize = 256;
 const ASSIGNMENTS_MAX: usize = 256;
 
 /// Running member: a stream of [`Assignment`]s. Dropping it leaves the pool without waiting for successors;
-/// [`MemberHandle::drain`] waits for them.
+/// [`MemberHandle::depart`] and the client's [shutdown](crate::Client::shutdown_within) wait for them.
 ///
 /// The stream ends after the member has left, or with the error that has ended the member.
 #[derive(Debug)]
@@ -45,11 +45,19 @@ pub(super) enum MemberCommand {
     Ready { shard: Bytes, done: oneshot::Sender<Result<()>> },
     /// Releases a shard.
     Release { shard: Bytes, done: oneshot::Sender<Result<()>> },
-    /// Hands all shards over, and leaves the pool after `timeout` at the latest. Returns the shards that were
-    /// not handed over.
-    Drain { timeout: Duration, done: oneshot::Sender<Result<Vec<Bytes>>> },
+    /// Hands all shards over, for at most `timeout`, and leaves the pool. Returns the shards that were not handed over.
+    Drain { timeout: Duration, rest: RemainingShards, done: oneshot::Sender<Result<Vec<Bytes>>> },
     /// Leaves the pool at once.
     Leave { done: oneshot::Sender<Result<()>> },
+}
+
+/// Fate of the shards for which a member that leaves has found no successor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RemainingShards {
+    /// The member leaves with them, and the program must stop at once.
+    Lost,
+    /// The program drains and releases them, and the member leaves afterwards.
+    Drained,
 }
 
 /// Channels between a member and its task, on the side of the task.
@@ -166,7 +174,17 @@ impl MemberHandle {
     /// # Errors
     /// [`Error::NotHeld`] if the member has already left, or the error of the cluster.
     pub async fn drain(&self, timeout: Duration) -> Result<Vec<Bytes>> {
-        self.ask(|done| MemberCommand::Drain { timeout, done }).await
+        self.ask(|done| MemberCommand::Drain { timeout, rest: RemainingShards::Lost, done }).await
+    }
+
+    /// Hands over all shards like [`drain`](Self::drain), but loses none. After `timeout`, or at once if no other member
+    /// could take over, the program gets [`Assignment::Drain`] for the rest, and can save its state. The member leaves
+    /// when all are released. Returns the shards that had no successor.
+    ///
+    /// # Errors
+    /// Same as for [`drain`](Self::drain).
+    pub async fn depart(&self, timeout: Duration) -> Result<Vec<Bytes>> {
+        self.ask(|done| MemberCommand::Drain { timeout, rest: RemainingShards::Drained, done }).await
     }
 
     /// Leaves the pool at once. The cluster assigns the member's shards to others.

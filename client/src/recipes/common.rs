@@ -115,7 +115,7 @@ impl Via {
 }
 
 /// Repeats a read until it succeeds, for callers that can wait. Returns permanent errors.
-pub(super) async fn retry_temporary_errors<T, F, Fut>(attempt: F) -> Result<T>
+pub(crate) async fn retry_temporary_errors<T, F, Fut>(attempt: F) -> Result<T>
 where
     F: Fn() -> Fut,
     Fut: Future<Output = Result<T>>,
@@ -134,7 +134,7 @@ pub(super) async fn within<T>(timeout: Duration, work: impl Future<Output = Resu
 }
 
 /// Runs `work` until it finishes, or until the session is lost.
-pub(super) async fn while_alive<T>(session: &Session, work: impl Future<Output = Result<T>>) -> Result<T> {
+pub(crate) async fn while_alive<T>(session: &Session, work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::select! {
         biased;
         cause = session.lost() => {

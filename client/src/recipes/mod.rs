@@ -18,7 +18,7 @@
 //! | a task that runs at scheduled times | [`cron`] |
 
 pub mod barrier;
-mod common;
+pub(crate) mod common;
 pub mod counter;
 pub mod cron;
 pub mod document;

@@ -21,11 +21,14 @@
 //! The channel uses the instances that the resolver selects by health, tags and zone. It spreads calls evenly
 //! and ignores weights, except that instances of weight 0 are left out. While no instance is usable, calls
 //! wait for one, or for their own timeout.
+//!
+//! If the last instances disappear because their sessions expire, they may only be cut off from the cluster. The
+//! channel then keeps them while they accept connections, until another instance is usable.
 
 use super::listing::Listed;
 use super::resolver::Resolver;
 use futures::{Stream, StreamExt};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -47,7 +50,12 @@ impl Resolver {
     /// running.
     pub fn channel(&self) -> Channel {
         let (channel, changes) = Channel::balance_channel(CHANGES_MAX);
-        let task = EndpointFeeder { resolver: self.clone(), changes, lifelines: BTreeMap::new() };
+        let task = EndpointFeeder {
+            resolver: self.clone(),
+            changes,
+            lifelines: BTreeMap::new(),
+            expired: BTreeSet::new(),
+        };
         tokio::spawn(task.run());
         channel
     }
@@ -60,7 +68,8 @@ impl Resolver {
         let changes = futures::stream::unfold(state, |(resolver, mut ticks, sent)| async move {
             loop {
                 ticks.mark_unchanged();
-                let uris: Vec<String> = targets(&resolver).into_values().collect();
+                let uris: Vec<String> =
+                    resolver.usable().into_iter().map(|listed| key_of(listed).1).collect();
                 if sent.as_ref() != Some(&uris) {
                     return Some((uris.clone(), (resolver, ticks, Some(uris))));
                 }
@@ -71,10 +80,8 @@ impl Resolver {
     }
 }
 
-/// Returns the URIs of the usable instances, by name.
-fn targets(resolver: &Resolver) -> BTreeMap<String, String> {
-    let target = |listed: Listed| (listed.id, format!("http://{}", listed.record.authority()));
-    resolver.usable().into_iter().map(target).collect()
+fn key_of(listed: Listed) -> EndpointKey {
+    (listed.id, format!("http://{}", listed.record.authority()))
 }
 
 /// Name and URI of an instance. An instance with a new address is a new endpoint.
@@ -85,6 +92,8 @@ struct EndpointFeeder {
     resolver: Resolver,
     changes: mpsc::Sender<Change<EndpointKey, Endpoint>>,
     lifelines: BTreeMap<EndpointKey, Lifeline>,
+    /// Instances with expired sessions, which are used because no other one is usable.
+    expired: BTreeSet<EndpointKey>,
 }
 
 struct Lifeline {
@@ -128,7 +137,7 @@ impl EndpointFeeder {
 
     /// Starts and ends lifelines after a change of the selection. Returns `None` if the channel was dropped.
     async fn update_lifelines(&mut self, changes: &mpsc::Sender<LifelineChange>) -> Option<()> {
-        let wanted: Vec<EndpointKey> = targets(&self.resolver).into_iter().collect();
+        let wanted = self.wanted();
         let gone: Vec<EndpointKey> =
             self.lifelines.keys().filter(|key| !wanted.contains(key)).cloned().collect();
         for key in gone {
@@ -144,6 +153,24 @@ impl EndpointFeeder {
             });
         }
         Some(())
+    }
+
+    /// Returns the usable instances. If there is none, returns those that have expired and may be alive.
+    fn wanted(&mut self) -> BTreeSet<EndpointKey> {
+        let usable: BTreeSet<EndpointKey> = self.resolver.usable().into_iter().map(key_of).collect();
+        if !usable.is_empty() {
+            self.expired.clear();
+            return usable;
+        }
+
+        // The resolver forgets an expired instance after a minute. It stays here for as long as it is connected.
+        let listed = self.resolver.table().instances;
+        self.expired.retain(|key| {
+            let is_connected = self.lifelines.get(key).is_some_and(|lifeline| lifeline.is_offered);
+            is_connected && listed.iter().all(|instance| instance.id != key.0)
+        });
+        self.expired.extend(self.resolver.expired().into_iter().map(key_of));
+        self.expired.clone()
     }
 
     async fn handle_change(&mut self, LifelineChange { key, holds }: LifelineChange) -> Option<()> {

@@ -15,6 +15,8 @@ pub(super) struct DesiredRegistration {
     pub(super) checks: Vec<CheckResult>,
     /// Health that an operator or another program has set. It overrides the instance's own.
     pub(super) health_override: Option<CheckResult>,
+    /// True if the client shuts down, so that the instance is at best `draining`.
+    pub(super) is_shutting_down: bool,
     /// True if the task must deregister the instance and end.
     pub(super) leave: bool,
 }
@@ -22,7 +24,14 @@ pub(super) struct DesiredRegistration {
 impl DesiredRegistration {
     pub(super) fn new(record: Instance, checks: usize) -> Self {
         let unknown = CheckResult::new(Health::Critical, "not checked yet");
-        Self { number: 1, record, checks: vec![unknown; checks], health_override: None, leave: false }
+        Self {
+            number: 1,
+            record,
+            checks: vec![unknown; checks],
+            health_override: None,
+            is_shutting_down: false,
+            leave: false,
+        }
     }
 
     /// Begins with the worst result of an earlier registration's checks, and with its override.
@@ -35,8 +44,10 @@ impl DesiredRegistration {
     /// Returns the record to write: with the worst health of all sources, and the reason that belongs to it.
     pub(super) fn record(&self) -> Instance {
         let own = CheckResult::new(self.record.health, self.record.health_reason.clone());
+        let shutdown =
+            self.is_shutting_down.then(|| CheckResult::new(Health::Draining, "it is shutting down"));
         let mut worst = &own;
-        for result in self.health_override.iter().chain(&self.checks) {
+        for result in self.health_override.iter().chain(&self.checks).chain(&shutdown) {
             if result.health > worst.health {
                 worst = result;
             }
@@ -46,9 +57,8 @@ impl DesiredRegistration {
 
     /// Uses the health in a record that another client has written as an override. A passing health ends an earlier
     /// override.
-    pub(super) fn override_health(&mut self, foreign: &Instance) {
-        let result = CheckResult::new(foreign.health, foreign.health_reason.clone());
-        self.health_override = (foreign.health != Health::Passing).then_some(result);
+    pub(super) fn override_health(&mut self, foreign: CheckResult) {
+        self.health_override = (foreign.health != Health::Passing).then_some(foreign);
     }
 }
 
@@ -81,13 +91,13 @@ mod tests {
     #[test]
     fn an_imposed_state_stays_until_it_is_taken_back() {
         let mut desired = DesiredRegistration::new(Instance::new("a", 1), 0);
-        desired.override_health(&with(Health::Draining, "maintenance"));
+        desired.override_health(CheckResult::new(Health::Draining, "maintenance"));
         desired.record.weight = 7;
         assert_eq!(stands(&desired), (Health::Draining, "maintenance".into()));
-        desired.override_health(&with(Health::Passing, ""));
+        desired.override_health(CheckResult::new(Health::Passing, ""));
         assert_eq!(stands(&desired).0, Health::Passing);
         desired.record = with(Health::Critical, "own word");
-        desired.override_health(&with(Health::Passing, ""));
+        desired.override_health(CheckResult::new(Health::Passing, ""));
         assert_eq!(stands(&desired).0, Health::Critical, "nobody makes an instance better than it says");
     }
 }

@@ -6,9 +6,11 @@ use super::desired::DesiredRegistration;
 use super::names::RegistrationTarget;
 use super::registration_task::{RegistrationStatus, RegistrationTask, SessionSource};
 use crate::error::{Error, Result};
+use crate::shutdown::ClientLifecycle;
 use futures::Stream;
-use oarlock_proto::registry::{self as records, Health, Instance};
+use oarlock_proto::registry::{Health, Instance};
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -150,10 +152,10 @@ impl Register {
             tokio::spawn(check::run(check, reports.subscribe(), tell))
         });
         let checks: Vec<JoinHandle<()>> = checks.collect();
-        let key = records::key(&self.service, &self.instance);
+        let shutdown = follow_shutdown(self.source.client().inner.lifecycle.clone(), desired.clone());
         let task = RegistrationTask::new(
             self.source,
-            key,
+            (&self.service, &self.instance),
             self.target.map(|target| RegistrationTarget::new(&self.service, &self.instance, target)),
             self.remove_after,
             desired.clone(),
@@ -163,12 +165,28 @@ impl Register {
         // Nobody would read the results of checks after the registration's end.
         let probes: Vec<_> = checks.iter().map(JoinHandle::abort_handle).collect();
         tokio::spawn(async move {
-            task.run().await;
+            tokio::select! {
+                biased;
+                never = shutdown => match never {},
+                () = task.run() => {}
+            }
             probes.iter().for_each(AbortHandle::abort);
         });
         let (service, instance) = (self.service, self.instance);
         Ok(Registration { service, instance, desired, reports, state, checks, deadline })
     }
+}
+
+/// Lets the instance drain while the client shuts down, and deregisters it afterwards.
+async fn follow_shutdown(
+    lifecycle: Arc<ClientLifecycle>,
+    desired: Arc<watch::Sender<DesiredRegistration>>,
+) -> Infallible {
+    lifecycle.stopping().await;
+    desired.send_modify(|desired| desired.is_shutting_down = true);
+    lifecycle.over().await;
+    desired.send_modify(|desired| desired.leave = true);
+    std::future::pending().await
 }
 
 fn note(desired: &watch::Sender<DesiredRegistration>, position: usize, result: CheckResult) {

@@ -58,11 +58,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use task::{QueuedOperation, SessionCommand, SessionTask};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::AbortHandle;
 
 /// Capacity of the queue to the session's task. When the queue is full, callers wait.
 const COMMANDS_MAX: usize = 1024;
 /// Divisor of the timeout: a session is in jeopardy when at most a third of it is left.
 const JEOPARDY_DIVISOR: u32 = 3;
+/// Pause between attempts to open a session during an outage.
+const OPEN_PAUSE: Duration = Duration::from_millis(100);
 
 /// Session of this client. Cheap to clone; all clones are the same session. It ends when [`close`](Session::close) is
 /// called, when the last clone was dropped and the timeout has passed, or when the servers receive no keep-alive for
@@ -88,10 +91,26 @@ struct SessionInner {
     floor: RevisionFloor,
     ends_at_failover: Arc<AtomicBool>,
     failovers: Arc<AtomicU64>,
+    task: AbortHandle,
+}
+
+/// Handle that does not keep its session alive.
+#[derive(Debug)]
+pub(crate) struct WeakSession(Weak<SessionInner>);
+
+impl WeakSession {
+    pub(crate) fn exists(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+
+    pub(crate) fn upgrade(&self) -> Option<Session> {
+        self.0.upgrade().map(|shared| Session { shared })
+    }
 }
 
 /// Builder of a session.
 #[must_use = "nothing happens until `open` is awaited"]
+#[derive(Clone)]
 pub struct SessionBuilder {
     client: Client,
     timeout: Duration,
@@ -127,6 +146,27 @@ impl SessionBuilder {
         self
     }
 
+    /// Opens the session like [`open`](Self::open), but waits for as long as the cluster is unavailable.
+    ///
+    /// # Errors
+    /// The rejection by the cluster; [`Error::is_shutdown`] once the client shuts down.
+    pub async fn open_when_available(self) -> Result<Session> {
+        let client = &self.client.inner;
+        let open = async {
+            let mut awaited = None;
+            loop {
+                match self.clone().open().await {
+                    Err(error) if error.is_passing() => {
+                        awaited.get_or_insert_with(|| client.health.await_session());
+                        tokio::time::sleep(OPEN_PAUSE).await;
+                    }
+                    opened => return opened,
+                }
+            }
+        };
+        client.lifecycle.unless_stopping(open).await
+    }
+
     /// Opens the session.
     pub async fn open(self) -> Result<Session> {
         let secret: [u8; 16] = rand::random();
@@ -153,7 +193,7 @@ impl SessionBuilder {
         let task =
             SessionTask::new(self.client, opened.session, opened.secret, timeout, seen, receiver, validity);
         let pause_left = task.pause_left.subscribe();
-        task.start();
+        let task = task.start();
         let id = opened.session;
         let (next_claim, next_watch) = (AtomicU64::new(1), AtomicU64::new(1));
         let floor = RevisionFloor::default();
@@ -172,8 +212,14 @@ impl SessionBuilder {
             floor,
             ends_at_failover,
             failovers,
+            task,
         };
-        Ok(Session { shared: Arc::new(shared) })
+        let session = Session { shared: Arc::new(shared) };
+        // The keys of a lease are meant to outlive the program.
+        if !self.is_lease {
+            session.client().inner.lifecycle.add_session(&session)?;
+        }
+        Ok(session)
     }
 }
 
@@ -349,14 +395,38 @@ impl Session {
     /// Ends the session now. The servers remove everything that it owns in one revision. Its locks and shards count as
     /// lost from this call on, because others may get them before the response arrives.
     pub async fn close(self) -> Result<()> {
-        if let Some(sender) = self.shared.state_sender.upgrade() {
-            sender.send_modify(|validity| validity.is_closed = true);
-        }
+        self.mark_closed();
         match self.submit(Op::CloseSession(true), Vec::new(), false).await {
             Ok(_)
             | Err(Error::SessionLost { .. })
             | Err(Error::Rejected { code: v1::ErrorCode::SessionNotFound, .. }) => Ok(()),
             Err(error) => Err(error),
+        }
+    }
+
+    /// Ends the session for this program only, and sends no more keep-alives. The servers let it expire.
+    pub(crate) fn abandon(&self) {
+        self.mark_closed();
+        self.shared.task.abort();
+    }
+
+    fn mark_closed(&self) {
+        if let Some(sender) = self.shared.state_sender.upgrade() {
+            sender.send_modify(|validity| validity.is_closed = true);
+        }
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakSession {
+        WeakSession(Arc::downgrade(&self.shared))
+    }
+
+    /// Completes when the program may no longer rely on the session: it has ended, or was not confirmed in time.
+    pub(crate) async fn invalid(&self) {
+        let mut validity = self.validity();
+        while !validity.borrow_and_update().time_left().is_zero() {
+            if let Ok(Err(_ended)) = tokio::time::timeout_at(self.valid_until(), validity.changed()).await {
+                return;
+            }
         }
     }
 
@@ -385,6 +455,14 @@ impl Session {
             ),
         };
         tokio::time::timeout(deadline, work).await.map_err(late)?
+    }
+
+    /// Converts the refusal of a unary call that has named this session.
+    pub(crate) fn lost_if_not_found(&self, error: Error) -> Error {
+        if error.code() == Some(v1::ErrorCode::SessionNotFound) {
+            return Error::SessionLost { session: self.id(), cause: error.to_string() };
+        }
+        error
     }
 
     pub(crate) fn ended_error(&self) -> Error {

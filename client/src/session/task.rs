@@ -107,8 +107,8 @@ impl SessionTask {
     }
 
     /// Spawns the task.
-    pub(super) fn start(self) {
-        tokio::spawn(self.run());
+    pub(super) fn start(self) -> tokio::task::AbortHandle {
+        tokio::spawn(self.run()).abort_handle()
     }
 
     /// Attaches the session to one member after another, and carries its operations, until it ends.

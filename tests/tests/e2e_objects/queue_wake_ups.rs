@@ -6,7 +6,7 @@ use oarlock_client::recipes::queue::PutOptions;
 use oarlock_test_cluster::{Cluster, NEVER, PATIENCE, TestProxy, eventually, finished};
 use std::time::Duration;
 
-/// A search reads the delayed items first, and the others afterwards.
+/// The item is put after the worker has found none, and before it waits.
 #[tokio::test]
 async fn a_delayed_item_that_is_put_during_a_search_wakes_the_worker() {
     let cluster = Cluster::start(1, &[]).await;
@@ -20,8 +20,8 @@ async fn a_delayed_item_that_is_put_during_a_search_wakes_the_worker() {
     // The response to the first read stays in the proxy until the item is put.
     proxy.delay(Duration::ZERO, NEVER);
     let claimed = tokio::spawn(async move { worker.claim().await });
-    let has_asked = async || String::from_utf8_lossy(&proxy.recorded()).contains("/jobs/delayed");
-    eventually("the worker reads the delayed items", has_asked).await;
+    let has_asked = async || String::from_utf8_lossy(&proxy.recorded()).contains("/jobs");
+    eventually("the worker looks for items", has_asked).await;
     let options = PutOptions { delay: Duration::from_millis(1), ..PutOptions::default() };
     Queue::new(&producer, "/jobs").put_with("late", options).await.expect("it is put");
     proxy.delay(Duration::ZERO, Duration::ZERO);

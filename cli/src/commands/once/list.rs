@@ -1,6 +1,6 @@
 //! once --list: shows the recorded runs, those that have not succeeded first.
 
-use super::record::{JobRecord, JobState, PREFIX};
+use super::record::{JobRecord, JobRecordText, JobState, PREFIX};
 use crate::args::CommonArgs;
 use crate::commands::listing::print_list;
 use crate::error::ExitResult;

@@ -19,15 +19,16 @@ use crate::error::{CommandError, ExitResult};
 use crate::output;
 use crate::stop::StopSignal;
 use crate::text::shell_word;
-use oarlock_client::lock::{Hold, PlaceState};
+use oarlock_client::lock::Hold;
 use oarlock_client::milliseconds::now_ms;
-use oarlock_client::{Client, Error, Session, key};
+use oarlock_client::once::records::{self, ClusterClock};
+use oarlock_client::{Error, Session};
 use overlap::RunAdmission;
-use record::{JobRecord, JobState, PREFIX};
+use record::{JobRecord, JobRecordText, JobState, PREFIX};
 use serde_json::json;
 use status::JobEvent;
 use std::process::ExitCode;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 use tokio::sync::OnceCell;
 
 /// The cluster's limit on the name of a lock.
@@ -313,11 +314,7 @@ impl OnceJob<'_> {
 
     /// Writes or deletes the record, unless the lock is lost.
     async fn write(&self, hold: &Hold, record: Option<&JobRecord>) -> Result<(), Error> {
-        let name = self.key.clone();
-        match record {
-            Some(record) => self.session.put(name, record.to_json()).guard(hold.guard()).await.map(drop),
-            None => self.session.delete(key(name)).guard(hold.guard()).await.map(drop),
-        }
+        records::write(self.session, &self.key, hold, record).await
     }
 
     fn report(&self, record: &JobRecord, ran_here: bool, outcome: &str) {
@@ -327,30 +324,5 @@ impl OnceJob<'_> {
         } else if is_trouble || !self.args.quiet {
             eprintln!("{} {outcome}", self.name);
         }
-    }
-}
-
-/// The cluster's time. A host whose own clock is wrong must not make the records of all jobs expire.
-struct ClusterClock {
-    granted: SystemTime,
-    read_at: Instant,
-}
-
-impl ClusterClock {
-    /// Reads the time at which the cluster granted this hold, which was a moment ago.
-    async fn read(client: &Client, name: &str, hold: &Hold) -> Result<Self, Error> {
-        let holders = client.locks().describe(name.to_owned()).await?.map(|lock| lock.holders);
-        let ours = holders.into_iter().flatten().find(|holder| holder.claim == hold.claim());
-        match ours.map(|holder| holder.state) {
-            Some(PlaceState::Holding { since, .. }) => Ok(Self { granted: since, read_at: Instant::now() }),
-            _ => Err(Error::NotHeld {
-                what: name.to_owned(),
-                cause: "it was lost before the job began".into(),
-            }),
-        }
-    }
-
-    fn now_ms(&self) -> u64 {
-        output::unix_ms(self.granted + self.read_at.elapsed())
     }
 }

@@ -20,6 +20,8 @@ use tokio::process::{ChildStdin, ChildStdout};
 
 /// Time from the end of its input to SIGTERM, for a command that has no shards any more.
 const INPUT_GRACE: Duration = Duration::from_secs(2);
+/// Time after `--patience` in which the command can still release the shards that have found no successor.
+const RELEASE_GRACE: Duration = Duration::from_secs(2);
 
 /// Takes part in the pool until the command ends or this program is interrupted. Ends with the command's exit code.
 pub async fn run(common: &CommonArgs, args: PoolJoinArgs) -> Result<ExitCode, CommandError> {
@@ -179,7 +181,14 @@ async fn ownership_expires(valid: &Owned, owned: &CommandShards, notice: Duratio
 /// Begins to leave the pool by handing everything over.
 fn hand_over(handle: MemberHandle, patience: Duration) {
     tokio::spawn(async move {
-        match handle.drain(patience).await {
+        let Ok(departed) =
+            tokio::time::timeout(patience.saturating_add(RELEASE_GRACE), handle.depart(patience)).await
+        else {
+            eprintln!("{} shards were not released in time", handle.owned().len());
+            let _ = handle.leave().await;
+            return;
+        };
+        match departed {
             Ok(left) if left.is_empty() => {}
             Ok(left) => eprintln!("{} shards were not taken over", left.len()),
             Err(error) => eprintln!("{error}"),

@@ -1,15 +1,14 @@
 //! Execution of the program's commands to its member.
 
-use super::{CompletedRequest, MemberDeparture, MemberTask};
+use super::departure::MemberDeparture;
+use super::{CompletedRequest, MemberTask};
 use crate::error::{Error, Result};
-use crate::milliseconds::TIME_LIMIT_MAX;
 use crate::pool::member::MemberCommand;
 use crate::session::Session;
 use bytes::Bytes;
 use futures::future::FutureExt;
 use oarlock_proto::v1::{self, pool_op::Op};
 use std::sync::PoisonError;
-use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -18,7 +17,9 @@ impl MemberTask {
         match command {
             MemberCommand::Ready { shard, done } => self.ask_ready(shard, done),
             MemberCommand::Release { shard, done } => self.ask_release(shard, done),
-            MemberCommand::Drain { timeout, done } => self.ask_drain(timeout, done),
+            MemberCommand::Drain { timeout, rest, done } => {
+                self.begin_departure(timeout, rest).drained.push(done)
+            }
             MemberCommand::Leave { done } => {
                 self.leaving.get_or_insert_with(|| MemberDeparture::at(Instant::now())).left.push(done);
                 self.ask_leave();
@@ -63,30 +64,9 @@ impl MemberTask {
         self.work.push(ask.boxed());
     }
 
-    pub(super) fn ask_drain(&mut self, timeout: Duration, done: oneshot::Sender<Result<Vec<Bytes>>>) {
-        let (pool, instance, session) = self.identity();
-        let mut leaving = MemberDeparture::at(Instant::now() + timeout.min(TIME_LIMIT_MAX));
-        leaving.drained = Some(done);
-        self.leaving = Some(leaving);
-        let state = v1::PoolMemberState::Draining.into();
-        let (name, me) = (pool.clone(), instance.clone());
-        let op = Op::SetMemberState(v1::SetPoolMemberStateRequest { pool, instance, state, options: None });
-        let ask = async move {
-            if let Err(error) = session.send_pool_op(op).await {
-                return CompletedRequest::Draining(Err(error));
-            }
-            // If the pool cannot be read, the member waits for successors until its time limit.
-            let pool = session.query_pool(name).await;
-            CompletedRequest::Draining(Ok(
-                pool.is_err() || pool.is_ok_and(|(pool, _)| has_successor(&pool, &me))
-            ))
-        };
-        self.work.push(ask.boxed());
-    }
-
     pub(super) fn ask_leave(&mut self) {
         let Some(leaving) = self.leaving.as_mut().filter(|_| !self.shards.has_left()) else { return };
-        leaving.left_over = self.shards.owned().into_keys().collect();
+        leaving.left_over.extend(self.shards.owned().into_keys());
         let lost = self.shards.leave();
         self.deliver_later(lost);
 
@@ -140,39 +120,5 @@ impl MemberTask {
 
     pub(super) fn identity(&self) -> (Bytes, Bytes, Session) {
         (self.join.pool.clone(), self.join.instance.clone(), self.session.clone())
-    }
-}
-
-/// Returns whether another member could take over the shards of this instance.
-fn has_successor(pool: &v1::PoolInfo, me: &Bytes) -> bool {
-    let can = |member: &v1::PoolMember| {
-        member.instance != me && member.session != 0 && member.state() == v1::PoolMemberState::Active
-    };
-    pool.members.iter().any(can)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_active_member_with_a_session_succeeds() {
-        let member = |instance: &'static str, session, state: v1::PoolMemberState| v1::PoolMember {
-            instance: instance.into(),
-            session,
-            state: state.into(),
-            ..Default::default()
-        };
-        use v1::PoolMemberState::{Active, Cordoned, Draining};
-        let away = vec![
-            member("me", 1, Active),
-            member("away", 0, Active),
-            member("b", 2, Cordoned),
-            member("c", 3, Draining),
-        ];
-        let mut pool = v1::PoolInfo { members: away, ..Default::default() };
-        assert!(!has_successor(&pool, &"me".into()));
-        pool.members.push(member("d", 4, Active));
-        assert!(has_successor(&pool, &"me".into()));
     }
 }

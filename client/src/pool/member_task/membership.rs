@@ -7,7 +7,6 @@ use crate::session::{Session, SessionState, WatchMessage};
 use futures::future::FutureExt;
 use oarlock_proto::v1::{self, pool_event::Event, pool_op::Op, pool_refusal::Reason};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Pause before a request is repeated that was refused temporarily.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -55,18 +54,13 @@ impl MemberTask {
         }
         let (client, timeout) = (self.session.client().clone(), self.session.timeout());
         let open = async move {
-            loop {
-                match client.session().timeout(timeout).open().await {
-                    Err(error) if error.is_passing() => tokio::time::sleep(PAUSE).await,
-                    opened => return CompletedRequest::Opened(opened),
-                }
-            }
+            CompletedRequest::Opened(client.session().timeout(timeout).open_when_available().await)
         };
         self.work.push(open.boxed());
     }
 
     pub(super) fn opened(&mut self, opened: Result<Session>) -> EventResult {
-        self.session = opened.map_err(|error| MemberEnd(Some(error)))?;
+        self.session = opened.map_err(|error| MemberEnd(Some(error).filter(|error| !error.is_shutdown())))?;
         self.is_own = true;
         (self.is_suspended, self.is_opening) = (false, false);
         self.validity = self.session.validity();
@@ -137,16 +131,13 @@ impl MemberTask {
                 }
                 let _ = done.send(answer.map(drop));
             }
-            CompletedRequest::Draining(Ok(has_successor)) => {
-                if let Some(leaving) = &mut self.leaving {
-                    leaving.is_known = true;
-                    if !has_successor {
-                        leaving.deadline = Instant::now();
-                    }
-                }
-            }
+            // A response to a long poll may arrive after the member has asked to leave.
+            CompletedRequest::Draining(_) if self.shards.has_left() => {}
+            CompletedRequest::Draining(Ok(has_successor)) => self.drain_confirmed(has_successor),
             // A lost session also means that all shards are lost, which ends the member as well.
             CompletedRequest::Draining(Err(Error::SessionLost { .. })) => {}
+            // The instance is no member any more, or not yet again, so it has nothing to hand over.
+            CompletedRequest::Draining(Err(error)) if is_no_member(&error) => self.ask_leave(),
             CompletedRequest::Draining(Err(error)) => return Err(MemberEnd(Some(error))),
             CompletedRequest::Left(Ok(_) | Err(Error::SessionLost { .. })) => return Err(MemberEnd(None)),
             CompletedRequest::Left(Err(error)) if error.is_pool_refused(Reason::NotMember) => {
@@ -248,8 +239,10 @@ impl MemberTask {
     }
 
     pub(super) fn gone(&self, cause: &str) -> Error {
-        let text = String::from_utf8_lossy;
-        let (instance, pool) = (text(&self.join.instance), text(&self.join.pool));
-        Error::NotHeld { what: format!("membership {instance:?} of pool {pool:?}"), cause: cause.into() }
+        Error::NotHeld { what: self.description(), cause: cause.into() }
     }
+}
+
+fn is_no_member(error: &Error) -> bool {
+    error.is_pool_refused(Reason::NotMember) || error.code() == Some(v1::ErrorCode::SessionNotFound)
 }

@@ -7,21 +7,25 @@
 //! shards, and the task joins again under a new session.
 
 mod commands;
+mod departure;
+mod fallback;
 mod membership;
 
 use super::assignment::{Assignment, ShardAssignments, ShardLoss};
-use super::member::{MemberChannels, MemberCommand};
+use super::member::{MemberChannels, MemberCommand, RemainingShards};
 use super::owned::Owned;
 use crate::error::{Error, Result};
 use crate::session::{Session, SessionValidity, SessionWatch, WatchMessage};
+use crate::shutdown::WorkPermit;
 use bytes::Bytes;
+use departure::MemberDeparture;
 use futures::future::{AbortHandle, BoxFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 use oarlock_proto::v1;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, Interval, MissedTickBehavior};
+use tokio::time::{Interval, MissedTickBehavior};
 
 /// State of a member's task.
 pub(super) struct MemberTask {
@@ -49,6 +53,8 @@ pub(super) struct MemberTask {
     started: Option<oneshot::Sender<Result<()>>>,
     leaving: Option<MemberDeparture>,
     report: Interval,
+    /// True once the member has begun to depart because of the client's shutdown.
+    is_shutting_down: bool,
 }
 
 /// Completed request to the cluster, with its result. The number is the request's generation, or the id of its session,
@@ -59,23 +65,11 @@ enum CompletedRequest {
     Watching(u64, Result<SessionWatch>),
     Opened(Result<Session>),
     Released(u64, Bytes, oneshot::Sender<Result<()>>, Result<v1::PoolResponse>),
-    /// The drain has begun. The result says whether another member could take over.
+    /// The drain has begun. The result says whether it is worth waiting for successors.
     Draining(Result<bool>),
     Left(Result<v1::PoolResponse>),
     /// The result was already delivered, or does not matter.
     Nothing,
-}
-
-/// Departure of the member from the pool.
-struct MemberDeparture {
-    /// Time at which the member leaves even if it still owns shards.
-    deadline: Instant,
-    /// True if the cluster knows of the drain, so that it assigns nothing new.
-    is_known: bool,
-    /// Shards that the member still owned when it left.
-    left_over: Vec<Bytes>,
-    drained: Option<oneshot::Sender<Result<Vec<Bytes>>>>,
-    left: Vec<oneshot::Sender<Result<()>>>,
 }
 
 /// Event that the task handles.
@@ -88,7 +82,8 @@ enum TaskEvent {
     Delivered,
     Dropped,
     Report,
-    LeaveNow,
+    Shutdown { successor_wait: Duration },
+    NoSuccessor,
 }
 
 /// End of the task, with the error that has caused it, if any.
@@ -128,17 +123,24 @@ impl MemberTask {
             started: Some(started),
             leaving: None,
             report,
+            is_shutting_down: false,
         };
         (driver, start)
     }
 
+    /// Lets the task close its session at its end.
+    pub(super) fn own_session(&mut self) {
+        self.is_own = true;
+    }
+
     /// Spawns the task.
-    pub(super) fn start(self) {
-        tokio::spawn(self.run());
+    pub(super) fn start(self, permit: WorkPermit) {
+        tokio::spawn(self.run(permit));
     }
 
     /// Runs until the member has left.
-    async fn run(mut self) {
+    async fn run(mut self, permit: WorkPermit) {
+        self.session.client().inner.health.note_start(&self.description());
         self.ask_join(Duration::ZERO);
         let MemberEnd(error) = loop {
             let event = self.event().await;
@@ -147,6 +149,10 @@ impl MemberTask {
             }
         };
         self.finish(error).await;
+
+        // A shutdown need not wait until the program has read the last assignments.
+        drop(permit);
+        while !self.pending.is_empty() && deliver(&self.channels.assignments, &mut self.pending).await {}
     }
 
     async fn event(&mut self) -> TaskEvent {
@@ -155,7 +161,8 @@ impl MemberTask {
         let until = session.valid_until();
         let has_news = !pending.is_empty();
         let takes_commands = self.leaving.is_none() || !channels.commands.is_closed();
-        let deadline = self.leaving.as_ref().filter(|_| !has_left).map(|leaving| leaving.deadline);
+        let deadline = self.leaving.as_ref().filter(|_| !has_left).and_then(|leaving| leaving.deadline);
+        let may_depart = !self.is_shutting_down && !self.is_opening && !has_left && self.started.is_none();
         tokio::select! {
             biased;
             changed = validity.changed(), if !self.is_opening => TaskEvent::Validity(changed.is_ok()),
@@ -167,7 +174,10 @@ impl MemberTask {
             Some(done) = work.next(), if !work.is_empty() => TaskEvent::Completed(done),
             command = channels.commands.recv(), if takes_commands => TaskEvent::Command(command),
             message = next(watch), if watch.is_some() && !has_news => TaskEvent::Message(message),
-            () = tokio::time::sleep_until(deadline.unwrap_or(until)), if deadline.is_some() => TaskEvent::LeaveNow,
+            () = tokio::time::sleep_until(deadline.unwrap_or(until)), if deadline.is_some() => TaskEvent::NoSuccessor,
+            successor_wait = session.client().inner.lifecycle.stopping(), if may_depart => {
+                TaskEvent::Shutdown { successor_wait }
+            }
             _ = self.report.tick() => TaskEvent::Report,
         }
     }
@@ -182,8 +192,13 @@ impl MemberTask {
             TaskEvent::Command(None) | TaskEvent::Dropped => self.leave_without_consumer(),
             TaskEvent::Delivered => {}
             TaskEvent::Report => self.ask_report(),
-            TaskEvent::LeaveNow => self.ask_leave(),
+            TaskEvent::Shutdown { successor_wait } => {
+                self.is_shutting_down = true;
+                self.begin_departure(successor_wait, RemainingShards::Drained);
+            }
+            TaskEvent::NoSuccessor => self.stop_waiting_for_successors(),
         }
+        self.drain_remaining_shards();
         self.owned.set(self.shards.owned());
         if self.leaving.as_ref().is_some_and(|leaving| leaving.is_known) && self.shards.is_idle() {
             self.ask_leave();
@@ -191,14 +206,15 @@ impl MemberTask {
         Ok(())
     }
 
-    /// Delivers the remaining assignments, and ends the task.
-    async fn finish(mut self, error: Option<Error>) {
+    /// Ends the membership, and answers the callers that wait for that.
+    async fn finish(&mut self, error: Option<Error>) {
         self.lose_all(ShardLoss::Closed);
         self.owned.set(self.shards.owned());
         if let Some(error) = error.clone() {
             if let Some(started) = self.started.take() {
                 let _ = started.send(Err(error));
             } else {
+                self.session.client().inner.health.note_end(self.description(), error.clone());
                 self.pending.push_back(Err(error));
             }
         }
@@ -207,12 +223,19 @@ impl MemberTask {
             let _ = self.session.clone().close().await;
         }
         if let Some(leaving) = self.leaving.take() {
-            let _ = leaving.drained.map(|done| done.send(error.clone().map_or(Ok(leaving.left_over), Err)));
+            let left_over: Vec<Bytes> = leaving.left_over.into_iter().collect();
+            for done in leaving.drained {
+                let _ = done.send(error.clone().map_or_else(|| Ok(left_over.clone()), Err));
+            }
             for done in leaving.left {
                 let _ = done.send(error.clone().map_or(Ok(()), Err));
             }
         }
-        while !self.pending.is_empty() && deliver(&self.channels.assignments, &mut self.pending).await {}
+    }
+
+    fn description(&self) -> String {
+        let text = String::from_utf8_lossy;
+        format!("membership {:?} of pool {:?}", text(&self.join.instance), text(&self.join.pool))
     }
 
     fn deliver_later(&mut self, assignments: Vec<Assignment>) {
@@ -222,12 +245,6 @@ impl MemberTask {
     fn lose_all(&mut self, cause: ShardLoss) {
         let lost = self.shards.lose_all(cause);
         self.deliver_later(lost);
-    }
-}
-
-impl MemberDeparture {
-    fn at(deadline: Instant) -> Self {
-        Self { deadline, is_known: false, left_over: Vec::new(), drained: None, left: Vec::new() }
     }
 }
 

@@ -15,6 +15,7 @@ use super::slots::slot_name;
 use super::wrong_owner::WrongOwner;
 use crate::client::Client;
 use crate::error::Result;
+use crate::health::{MonitoredView, ViewStatus};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use oarlock_proto::v1;
@@ -59,16 +60,16 @@ pub struct RoutesBuilder {
     file: Option<PathBuf>,
 }
 
-/// Pool whose members a program wants to reach. Created by [`Client::pool`].
+/// Pool that a program wants to join, or whose members it wants to reach. Created by [`Client::pool`].
 #[derive(Clone)]
 pub struct PoolRef {
-    client: Client,
-    pool: Bytes,
+    pub(super) client: Client,
+    pub(super) pool: Bytes,
 }
 
 impl Client {
-    /// Returns a pool by name, to reach its members: `client.pool("carts").routes().await?`. To administer pools, use
-    /// [`pools`](Self::pools); to join a pool, use [`Session::pool`](crate::Session::pool).
+    /// Returns a pool by name, to join it or to reach its members: `client.pool("carts").routes().await?`. To administer pools, use
+    /// [`pools`](Self::pools).
     pub fn pool(&self, name: impl Into<Bytes>) -> PoolRef {
         PoolRef { client: self.clone(), pool: name.into() }
     }
@@ -99,8 +100,10 @@ impl RoutesBuilder {
         let kept = self.file.as_deref().map(table_file::read).transpose()?.flatten();
         let is_known = kept.is_some();
         let cache = Arc::new(RouteCache::new(kept.unwrap_or_default()));
+        let health = self.client.inner.health.clone();
         let (task, first) = update_task::begin(self.client, self.pool.clone(), self.file, cache.clone());
         let routes = Routes { shared: Arc::new(RoutesInner { pool: self.pool, cache, task: Some(task) }) };
+        health.add_view(Arc::<RoutesInner>::downgrade(&routes.shared));
         if !is_known {
             first.wait().await?;
         }
@@ -231,6 +234,18 @@ impl std::fmt::Debug for Routes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let pool = String::from_utf8_lossy(&self.shared.pool);
         f.debug_struct("Routes").field("pool", &pool).field("version", &self.version()).finish()
+    }
+}
+
+impl MonitoredView for RoutesInner {
+    fn status(&self) -> ViewStatus {
+        let age = self.cache.last_message.borrow().map(|last_message| last_message.elapsed());
+        ViewStatus {
+            name: format!("the routing table of {:?}", String::from_utf8_lossy(&self.pool)),
+            has_content: age.is_some() || self.cache.read().version > 0,
+            age,
+            failure: None,
+        }
     }
 }
 

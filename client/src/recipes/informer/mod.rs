@@ -54,11 +54,13 @@ pub use state::{Item, Snapshot};
 
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::health::{MonitoredView, ViewStatus};
 use crate::types::{KeyRange, KeyValue};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use state::InformerState;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use task::InformerTask;
@@ -86,6 +88,22 @@ struct InformerInner<T> {
     client: Client,
     shared: Arc<SharedState<T>>,
     task: tokio::task::JoinHandle<()>,
+    /// First key of the range, which names the informer in alarms.
+    first_key: Bytes,
+    /// True if the program answers from a file until the first read.
+    has_saved_copy: AtomicBool,
+}
+
+impl<T: Send + Sync> MonitoredView for InformerInner<T> {
+    fn status(&self) -> ViewStatus {
+        let state = self.shared.state();
+        ViewStatus {
+            name: format!("the view of {:?}", String::from_utf8_lossy(&self.first_key)),
+            has_content: state.is_synced() || self.has_saved_copy.load(Relaxed),
+            age: state.confirmed.map(|at| at.elapsed()),
+            failure: state.failure.clone(),
+        }
+    }
 }
 
 impl<T> Drop for InformerInner<T> {
@@ -149,9 +167,21 @@ impl<T: Send + Sync + 'static> Informer<T> {
             ticks: watch::Sender::new(0),
             deltas: broadcast::Sender::new(DELTAS_MAX),
         });
-        let task = InformerTask::new(client.clone(), range.into(), Box::new(decode), shared.clone());
+        let range: KeyRange = range.into();
+        let first_key = range.0.key.clone();
+        let task = InformerTask::new(client.clone(), range, Box::new(decode), shared.clone());
         let task = tokio::spawn(task.run());
-        Self { inner: Arc::new(InformerInner { client: client.clone(), shared, task }) }
+
+        let has_saved_copy = AtomicBool::new(false);
+        let inner =
+            Arc::new(InformerInner { client: client.clone(), shared, task, first_key, has_saved_copy });
+        client.inner.health.add_view(Arc::<InformerInner<T>>::downgrade(&inner));
+        Self { inner }
+    }
+
+    /// Lets the client be ready before the first read, because a file has the records.
+    pub(crate) fn note_saved_copy(&self) {
+        self.inner.has_saved_copy.store(true, Relaxed);
     }
 
     /// Returns the client that the informer uses.

@@ -1,14 +1,19 @@
 //! Claimed item of a queue, and the ways to finish it.
 
-use super::{ATTEMPTS, CLAIMS, DEAD, HOLDS, ITEMS, Queue, REASONS, id};
+use super::{OUTCOMES_KEPT, Queue, fallback};
+use crate::client::random_idempotency_key;
 use crate::error::{Error, Result};
-use crate::milliseconds::now_ms;
-use crate::recipes::common::spawn_cleanup;
+use crate::milliseconds::whole_ms;
+use crate::recipes::common::{retry_temporary_errors, spawn_cleanup, while_alive};
+use crate::release_level::RecipeProtocol;
+use crate::rpc;
 use crate::session::Session;
-use crate::txn::{Txn, compare, op};
-use crate::types::{KeyValue, Token, key};
+use crate::shutdown::WorkPermit;
+use crate::types::Token;
 use bytes::Bytes;
 use oarlock_proto::v1;
+use oarlock_proto::v1::finish_item_request::{Complete, Fail, How, Reject};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// Maximum length of a stored reason, in bytes.
@@ -16,18 +21,18 @@ const REASON_BYTES_MAX: usize = 4096;
 
 /// Claimed item. Dropping it releases the item, and the attempt does not count.
 pub struct Claim {
-    queue: Queue,
-    session: Session,
-    id: String,
-    /// Value of the claim's key, which is unique for each claim.
-    mark: String,
-    payload: Bytes,
-    /// Revision at which the item was put; 0 before it is known.
-    put_at: u64,
-    attempt: u64,
-    /// Revision of the claim; 0 before it is known.
-    granted: u64,
-    is_open: bool,
+    held: HeldItem,
+    /// `None` from the moment at which the claim is being finished.
+    permit: Mutex<Option<WorkPermit>>,
+}
+
+/// Item that a session has claimed.
+#[derive(Clone)]
+pub(super) struct HeldItem {
+    pub(super) queue: Queue,
+    pub(super) session: Session,
+    pub(super) item: v1::ClaimedItem,
+    pub(super) protocol: RecipeProtocol,
 }
 
 /// Result of a failed attempt.
@@ -40,78 +45,55 @@ pub enum Fate {
 }
 
 impl Claim {
-    pub(super) fn new(queue: Queue, session: Session, id: String, worker: &str) -> Self {
-        let mark = format!("{worker} {:016x}", rand::random::<u64>());
-        Self {
-            queue,
-            session,
-            id,
-            mark,
-            payload: Bytes::new(),
-            put_at: 0,
-            attempt: 0,
-            granted: 0,
-            is_open: true,
-        }
-    }
-
-    pub(super) fn mark(&self) -> &str {
-        &self.mark
-    }
-
-    pub(super) fn granted(&mut self, revision: u64, attempt: u64) {
-        (self.granted, self.attempt) = (revision, attempt);
-    }
-
-    pub(super) fn loaded(&mut self, item: KeyValue) {
-        (self.payload, self.put_at) = (item.value, item.create_revision);
-    }
-
-    pub(super) fn disarm(&mut self) {
-        self.is_open = false;
+    pub(super) fn new(held: HeldItem, permit: WorkPermit) -> Self {
+        Self { held, permit: Mutex::new(Some(permit)) }
     }
 
     /// Returns the id of the item.
     pub fn id(&self) -> &str {
-        &self.id
+        &self.held.item.id
     }
 
     /// Returns the content of the item.
     pub fn payload(&self) -> &Bytes {
-        &self.payload
+        &self.held.item.payload
     }
 
     /// Returns the revision at which the item was put. Together with the [id](Self::id), it identifies the item for
     /// ever: after the cluster was restored from a backup, ids are used again, but revisions are not.
     pub fn put_at(&self) -> u64 {
-        self.put_at
+        self.held.item.put_revision
     }
 
     /// Returns the number of this attempt, from 1.
     pub fn attempt(&self) -> u64 {
-        self.attempt
+        self.held.item.attempt.into()
     }
 
     /// Returns the key of the claim. Its create revision is the claim's fencing token.
     pub fn key(&self) -> String {
-        self.part(CLAIMS)
+        String::from_utf8_lossy(&self.held.item.claim_key).into_owned()
     }
 
     /// Returns the fencing token. When the claim has ended, writes that the token guards are refused, and so are
     /// requests to resources that check the token.
     pub fn token(&self) -> Token {
-        let record = KeyValue { key: self.key().into(), create_revision: self.granted, ..Default::default() };
-        record.token()
+        self.held.token()
     }
 
     /// Returns how long the claim is valid without another confirmation by the cluster.
     pub fn valid_for(&self) -> Duration {
-        self.session.valid_for()
+        self.held.session.valid_for()
     }
 
     /// Completes with the cause when the claim is lost with its session.
     pub fn lost(&self) -> impl Future<Output = Option<String>> + Send + 'static {
-        self.session.lost()
+        self.held.session.lost()
+    }
+
+    /// Completes when the client [shuts down](crate::Client::shutdown_within). It waits until the item is finished.
+    pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.held.session.client().stopping()
     }
 
     /// Completes the item, which removes it.
@@ -127,12 +109,8 @@ impl Claim {
     /// # Errors
     /// Same as for [`complete`](Self::complete). Also returns the errors of the operations. After an error other than a
     /// rejection, the transaction may have happened; in that case, the item is completed.
-    pub async fn complete_with(mut self, ops: impl IntoIterator<Item = v1::Op>) -> Result<()> {
-        let mut txn = self.end();
-        for op in ops {
-            txn = txn.then(op);
-        }
-        self.finish(txn.then(op::delete(key(self.part(ITEMS))))).await
+    pub async fn complete_with(self, ops: impl IntoIterator<Item = v1::Op>) -> Result<()> {
+        self.finish(How::Complete(Complete { ops: ops.into_iter().collect() })).await.map(drop)
     }
 
     /// Ends a failed attempt. The item is tried again, or set aside if it has no attempts left.
@@ -148,97 +126,97 @@ impl Claim {
     ///
     /// # Errors
     /// Same as for [`complete`](Self::complete).
-    pub async fn fail_for(mut self, reason: &str, pause: Duration) -> Result<Fate> {
-        let is_last = self.attempt >= u64::from(self.queue.attempts);
-        let txn = if is_last { self.burial(reason) } else { self.postponement(reason, pause) };
-        self.finish(txn).await?;
-        Ok(if is_last { Fate::Dead } else { Fate::Again })
+    pub async fn fail_for(self, reason: &str, pause: Duration) -> Result<Fate> {
+        self.finish(self.failure(reason, pause)).await
     }
 
     /// Returns the item as if it had not been claimed, for example before a shutdown.
     ///
     /// # Errors
     /// Same as for [`complete`](Self::complete).
-    pub async fn release(mut self) -> Result<()> {
-        let txn = self.queue_txn();
-        let txn = txn.then(op::add(self.part(ATTEMPTS), -1)).then(op::delete(key(self.part(CLAIMS))));
-        self.finish(txn).await
+    pub async fn release(self) -> Result<()> {
+        self.finish(How::Release(true)).await.map(drop)
     }
 
     /// Sets the item aside at once, even if it has attempts left.
     ///
     /// # Errors
     /// Same as for [`complete`](Self::complete).
-    pub async fn reject(mut self, reason: &str) -> Result<()> {
-        let txn = self.burial(reason);
-        self.finish(txn).await
+    pub async fn reject(self, reason: &str) -> Result<()> {
+        self.finish(How::Reject(Reject { reason: cut(reason) })).await.map(drop)
     }
 
-    /// Sets aside an item whose last attempt ended with the worker's death.
-    pub(super) async fn bury(mut self, attempts: u64) -> Result<()> {
-        let payload = self.session.client().get(self.part(ITEMS)).await?;
-        self.payload = payload.map(|record| record.value).unwrap_or_default();
-        let reason = format!("its worker died in attempt {attempts}");
-        let txn = self.burial(&reason);
-        self.finish(txn).await
+    pub(super) fn failure(&self, reason: &str, pause: Duration) -> How {
+        How::Fail(Fail { reason: cut(reason), pause_ms: whole_ms(pause), attempts: self.held.queue.attempts })
     }
 
-    fn part(&self, part: &str) -> String {
-        self.queue.key(part, &self.id)
+    /// Ends the claim. That goes on after the client's deadline, or work that is done would be repeated after an outage.
+    pub(super) async fn finish(&self, how: How) -> Result<Fate> {
+        let held = self.held.clone();
+        let permit = self.take_permit();
+        let finishing = tokio::spawn(async move {
+            let outcome = held.finish(how).await;
+            // A fenced claim has ended. After any other rejection it still exists.
+            if outcome.as_ref().is_err_and(|error| error.had_no_effect() && !error.is_fenced()) {
+                let _ = held.finish(How::Release(true)).await;
+            }
+            drop(permit);
+            outcome
+        });
+
+        let deadline = self.held.session.deadline();
+        let finished = tokio::time::timeout(deadline, finishing).await.ok().and_then(|joined| joined.ok());
+        finished.unwrap_or_else(|| {
+            Err(Error::Unknown {
+                message: format!("no answer within {deadline:?}; the client goes on trying"),
+            })
+        })
     }
 
-    fn queue_txn(&self) -> Txn {
-        self.session.txn().guard(self.token())
-    }
-
-    /// Creates a transaction that deletes the claim, the attempts and the reason.
-    fn end(&self) -> Txn {
-        let gone = [CLAIMS, ATTEMPTS, REASONS].map(|part| op::delete(key(self.part(part))));
-        gone.into_iter().fold(self.queue_txn(), Txn::then)
-    }
-
-    fn postponement(&self, reason: &str, pause: Duration) -> Txn {
-        let txn = self.queue_txn().then(op::put(self.part(REASONS), cut(reason)));
-        let txn = txn.then(op::delete(key(self.part(CLAIMS))));
-        if pause.is_zero() {
-            return txn;
-        }
-        txn.then(op::put(self.part(HOLDS), id::due(now_ms(), pause).to_string()))
-    }
-
-    fn burial(&self, reason: &str) -> Txn {
-        self.queue_txn()
-            .then(op::put(self.part(DEAD), self.payload.clone()))
-            .then(op::put(self.part(REASONS), cut(reason)))
-            .then(op::delete(key(self.part(CLAIMS))))
-            .then(op::delete(key(self.part(ITEMS))))
-    }
-
-    async fn finish(&mut self, txn: Txn) -> Result<()> {
-        let outcome = txn.await;
-        // A fenced claim has ended. After any other rejection it still exists, and dropping it releases it.
-        if outcome.is_ok() || outcome.as_ref().is_err_and(Error::is_fenced) {
-            self.is_open = false;
-        }
-        outcome.map(|_| ())
+    fn take_permit(&self) -> Option<WorkPermit> {
+        self.permit.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        if !self.is_open {
-            return;
-        }
-        let (claim, attempts) = (self.part(CLAIMS), self.part(ATTEMPTS));
-        let (session, mark) = (self.session.clone(), std::mem::take(&mut self.mark));
+        let Some(permit) = self.take_permit() else { return };
+        let held = self.held.clone();
         spawn_cleanup(async move {
-            // Compares the value instead of the token, because the response with the token may have been
-            // lost.
-            let mine = compare::value(claim.clone()).eq(mark);
-            let release = session.txn().when(mine).then(op::add(attempts, -1)).then(op::delete(key(claim)));
             // If this fails, the session's end releases the item.
-            let _ = release.await;
+            let _ = held.finish(How::Release(true)).await;
+            drop(permit);
         });
+    }
+}
+
+impl HeldItem {
+    pub(super) fn token(&self) -> Token {
+        Token::of_key(self.item.claim_key.clone(), self.item.token)
+    }
+
+    /// Sends the end of the claim, until there is an answer or the session is lost.
+    async fn finish(&self, how: How) -> Result<Fate> {
+        if self.protocol == RecipeProtocol::Fallback {
+            return fallback::finish(self, how).await;
+        }
+
+        let idempotency = Some(random_idempotency_key(OUTCOMES_KEPT));
+        let send = |connection, not_after_ms| {
+            let options =
+                v1::WriteOptions { idempotency: idempotency.clone(), not_after_ms, ..Default::default() };
+            let request = v1::FinishItemRequest {
+                path: self.queue.keys.path().to_owned(),
+                id: self.item.id.clone(),
+                token: self.item.token,
+                how: Some(how.clone()),
+                options: Some(options),
+            };
+            rpc::finish_item(connection, request)
+        };
+        let write = || self.session.client().named_write(true, &send, |response| response.header.as_ref());
+        let response = while_alive(&self.session, retry_temporary_errors(write)).await?;
+        Ok(if response.dead { Fate::Dead } else { Fate::Again })
     }
 }
 

@@ -19,6 +19,11 @@ pub(super) fn delayed(now_ms: u64, delay: Duration, priority: u8) -> String {
     format!("{due:020}-{priority:03}-{:016x}", rand::random::<u64>())
 }
 
+/// Returns a new value for the key of a claim by this worker.
+pub(super) fn mark(worker: &str) -> String {
+    format!("{worker} {:016x}", rand::random::<u64>())
+}
+
 /// Returns the due time and the priority in the id of a delayed item; `None` for other ids.
 pub(super) fn parse_delayed(id: &str) -> Option<(u64, u8)> {
     let mut parts = id.split('-');

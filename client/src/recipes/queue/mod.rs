@@ -23,13 +23,16 @@
 //!   single transactions, guarded by the claim's token. So they fail for a worker that was paused until its session had
 //!   expired. The results of the work can be written [in the same transaction](Claim::complete_with), and then happen
 //!   exactly once.
-//! * No wake-up is lost: an idle worker watches from the revision at which it found no item.
+//! * No wake-up is lost. Idle workers write nothing, and each member wakes only one of them for an item.
 //! * Items with a lower priority number come first, then first in, first out. If another worker was faster, a
-//!   worker takes one of the next few items at random, so that the workers do not collide again.
+//!   worker takes one of the next few items.
 //!
 //! # Failure model
 //! The work on an item may begin more than once after a worker's death. So write its results with the
-//! completion, or guard them with the token. Delays are measured by the clocks of the processes.
+//! completion, or guard them with the token. Delays are measured by wall clocks.
+//!
+//! [`Queue::consumer`] runs a function for each item, through outages and until the client shuts down. A [`Worker`] gives
+//! you control over each step:
 //!
 //! ```no_run
 //! use oarlock_client::recipes::queue::Queue;
@@ -56,14 +59,15 @@
 //! ```
 
 mod claim;
+mod consumer;
+mod fallback;
 mod head;
 mod id;
 mod inspection;
-mod item_watches;
-mod search;
 mod worker;
 
 pub use claim::{Claim, Fate};
+pub use consumer::QueueConsumer;
 pub use head::HeadItem;
 pub use inspection::{DeadItem, DelayedItem, PendingItem, Stats};
 pub use worker::Worker;
@@ -93,6 +97,10 @@ const PRIORITY_DEFAULT: u8 = 100;
 
 /// Maximum time for which the server remembers a write by its name.
 const NAMES_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Time for which the server remembers the outcome of a claim, or of its end. It is log time, which stands still while
+/// the cluster has no leader.
+const OUTCOMES_KEPT: Duration = Duration::from_secs(60);
 
 /// Queue of items. Cheap to clone.
 #[derive(Clone)]

@@ -1,66 +1,55 @@
-//! Worker of a queue: finds free items and claims them.
+//! Worker of a queue: claims free items, and waits for them.
 
-use super::claim::Claim;
-use super::item_watches::ItemWatches;
-use super::search::{self, SearchResult};
-use super::{ATTEMPTS, CLAIMS, DELAYED, HOLDS, ITEMS, Queue, id};
+use super::claim::{Claim, HeldItem};
+use super::fallback::KeyWorker;
+use super::{OUTCOMES_KEPT, Queue, id};
+use crate::client::random_idempotency_key;
 use crate::error::Result;
-use crate::milliseconds::now_ms;
-use crate::recipes::common::while_alive;
+use crate::recipes::common::{retry_temporary_errors, spawn_cleanup, while_alive};
+use crate::release_level::RecipeProtocol;
+use crate::rpc;
 use crate::session::Session;
-use crate::txn::{compare, op};
-use crate::types::{KeyValue, key};
-use oarlock_proto::v1::{OpResult, op_result};
+use crate::shutdown::WorkPermit;
+use oarlock_proto::v1;
 use std::time::Duration;
 
-/// Number of free items from which a worker chooses at random after another worker has claimed the first one, so that
-/// the workers do not conflict again.
-const CHOICES: usize = 8;
 /// Pause after a temporary error.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Maximum number of delayed items that are made claimable with one request.
-const DUE: u64 = 64;
 
 /// Worker of a queue. Each task needs its own worker.
 pub struct Worker {
     queue: Queue,
     session: Session,
     name: String,
-    watches: Option<ItemWatches>,
-    /// The last item of the head in which all items were claimed at the last search; see [`search`].
-    claimed: String,
-}
-
-/// Result of a search without a free item: its revision, and the time `next_due` before which no item becomes free by
-/// itself, in milliseconds since 1970.
-struct NothingFree {
-    revision: u64,
-    next_due: Option<u64>,
+    /// State of the fallback, while that is in use.
+    fallback: Option<KeyWorker>,
 }
 
 impl Worker {
     pub(super) fn new(queue: Queue, session: Session, name: String) -> Self {
-        Self { queue, session, name, watches: None, claimed: String::new() }
+        Self { queue, session, name, fallback: None }
     }
 
     /// Waits for an item and claims it. Continues to wait while the cluster has no leader. The future can be
     /// dropped at any time: if it has already claimed an item, it releases it.
     ///
     /// # Errors
-    /// [`Error::SessionLost`](crate::Error::SessionLost), and rejections by the cluster.
+    /// [`Error::SessionLost`](crate::Error::SessionLost), [`Error::is_shutdown`](crate::Error::is_shutdown), and
+    /// rejections by the cluster.
     pub async fn claim(&mut self) -> Result<Claim> {
         let session = self.session.clone();
-        while_alive(&session, async {
+        let claim = async {
             loop {
                 match self.claim_or_wait().await {
-                    Ok(Some(claim)) => return Ok(claim),
+                    // After an outage, the claim can succeed before the session is confirmed. The work would have no time.
+                    Ok(Some(claim)) => return session.confirmed().await.map(|()| claim),
                     Ok(None) => {}
                     Err(error) if error.is_passing() => tokio::time::sleep(PAUSE).await,
                     Err(error) => return Err(error),
                 }
             }
-        })
-        .await
+        };
+        session.client().inner.lifecycle.unless_stopping(while_alive(&session, claim)).await
     }
 
     /// Claims an item, if one is free.
@@ -69,162 +58,105 @@ impl Worker {
     /// Same as for [`claim`](Self::claim).
     pub async fn try_claim(&mut self) -> Result<Option<Claim>> {
         let session = self.session.clone();
-        while_alive(&session, async { Ok(self.claim_now().await?.ok()) }).await
-    }
-
-    async fn claim_or_wait(&mut self) -> Result<Option<Claim>> {
-        match self.claim_now().await? {
-            Ok(claim) => Ok(Some(claim)),
-            Err(nothing) => self.wait(nothing).await.map(|()| None),
-        }
-    }
-
-    /// Searches until an item is claimed, or the whole queue was searched.
-    async fn claim_now(&mut self) -> Result<std::result::Result<Claim, NothingFree>> {
-        loop {
-            let found = self.search().await?;
-            let (revision, next_due, is_whole) = (found.revision, found.next_due, found.is_whole);
-            match self.claim_one(found).await? {
-                Some(claim) => return Ok(Ok(claim)),
-                None if is_whole => return Ok(Err(NothingFree { revision, next_due })),
-                None => {} // Other workers were faster, and there are more items.
-            }
-        }
-    }
-
-    /// Waits until an item may have become claimable.
-    async fn wait(&mut self, nothing: NothingFree) -> Result<()> {
-        let NothingFree { revision, next_due } = nothing;
-        let watches = self.watches.get_or_insert_with(|| ItemWatches::new(&self.queue, revision));
-        let due = async {
-            match next_due {
-                Some(due) => {
-                    tokio::time::sleep(Duration::from_millis(due.saturating_sub(now_ms()))).await;
-                }
-                None => std::future::pending().await,
+        let claim = async {
+            match self.fallback_if_needed().await? {
+                Some(fallback) => fallback.try_claim().await,
+                None => self.claim_now().await,
             }
         };
-        tokio::select! {
-            noticed = watches.wait(revision) => {
-                if noticed.is_err() {
-                    self.watches = None;
-                }
-                noticed
-            }
-            () = due => Ok(()),
+        session.client().inner.lifecycle.unless_stopping(while_alive(&session, claim)).await
+    }
+
+    /// Claims an item. If none is free, waits until one may be, and returns `None`.
+    async fn claim_or_wait(&mut self) -> Result<Option<Claim>> {
+        if let Some(fallback) = self.fallback_if_needed().await? {
+            return fallback.claim_or_wait().await;
         }
-    }
-
-    /// Makes due items claimable, and searches for free items. The watches report items that become free in the
-    /// meantime.
-    async fn search(&mut self) -> Result<SearchResult> {
-        let (first_revision, next_delayed) = self.promote().await?;
-        let mut found =
-            search::search(self.session.client(), &self.queue.keys, &mut self.claimed, CHOICES).await?;
-        found.next_due = found.next_due.into_iter().chain(next_delayed).min();
-        // A delayed item that was put after the first read is in neither result, so its event must end the wait.
-        found.revision = first_revision;
-        Ok(found)
-    }
-
-    /// Turns delayed items that are due into claimable ones. Returns the revision of its first read, and the time at which
-    /// the next item is due.
-    async fn promote(&self) -> Result<(u64, Option<u64>)> {
-        let delayed = self.queue.keys.range(DELAYED);
-        let mut first_revision = None;
-        loop {
-            let page = self.session.client().range(delayed.clone()).keys_only().limit(DUE).await?;
-            let revision = *first_revision.get_or_insert(page.revision);
-            let now = now_ms();
-            for record in &page.records {
-                let parsed = self.queue.keys.rest(DELAYED, &record.key).and_then(id::parse_delayed);
-                let Some((due, priority)) = parsed else { continue };
-                if due > now {
-                    return Ok((revision, Some(due)));
-                }
-                self.promote_one(record, priority).await?;
-            }
-            if !page.more {
-                return Ok((revision, None));
-            }
+        if let Some(claim) = self.claim_now().await? {
+            return Ok(Some(claim));
         }
-    }
 
-    /// Makes one delayed item claimable. If several workers try, exactly one succeeds.
-    async fn promote_one(&self, record: &KeyValue, priority: u8) -> Result<()> {
-        let Some(whole) = self.session.client().get(record.key.clone()).await? else { return Ok(()) };
-        let prefix = self.queue.key(ITEMS, &id::prefix(priority));
-        self.session
-            .txn()
-            .when(compare::mod_revision(record.key.clone()).eq(whole.mod_revision))
-            .then(op::delete(key(record.key.clone())))
-            .then(op::put_sequential(prefix, whole.value))
-            .await?;
-        Ok(())
-    }
-
-    /// Claims the first free item. If another worker was faster, tries one of the next items. Returns `None` if other
-    /// workers have claimed all of them.
-    async fn claim_one(&self, found: SearchResult) -> Result<Option<Claim>> {
-        let mut free = found.free;
-        let mut choice = 1;
-        while !free.is_empty() {
-            let chosen = free.remove(rand::random_range(0..free.len().min(choice)));
-            choice = CHOICES;
-            let Some(id) = self.queue.keys.rest(ITEMS, &chosen.key).map(str::to_owned) else { continue };
-            if let Some(claim) = self.take(&chosen, id).await? {
-                return Ok(Some(claim));
-            }
-        }
+        let client = self.session.client().for_long_polls();
+        let wait = |connection: rpc::CallConnection| {
+            let path = self.queue.keys.path().to_owned();
+            let request = v1::WaitForItemRequest { path, wait_ms: connection.wait_ms() };
+            rpc::wait_for_item(connection, request)
+        };
+        while !client.call(true, wait).await?.ready {}
         Ok(None)
     }
 
-    /// Claims this item, unless another worker was faster or the item has no attempts left.
-    async fn take(&self, item: &KeyValue, id: String) -> Result<Option<Claim>> {
-        let queue = &self.queue;
-        let claim_key = queue.key(CLAIMS, &id);
-        // The claim may exist from here on. Dropping this value releases it.
-        let mut claim = Claim::new(queue.clone(), self.session.clone(), id, &self.name);
-        let outcome = self
-            .session
-            .txn()
-            .when(compare::create_revision(item.key.clone()).eq(item.create_revision))
-            .when(compare::version(claim_key.clone()).eq(0_u64))
-            .then(op::add(queue.key(ATTEMPTS, claim.id()), 1))
-            .then(op::put_owned(claim_key, claim.mark().to_owned(), self.session.id()))
-            .then(op::delete(key(queue.key(HOLDS, claim.id()))))
-            .await?;
-        if !outcome.succeeded {
-            claim.disarm();
-            return Ok(None);
-        }
-        let attempt = attempt_of(outcome.results.first());
-        claim.granted(outcome.revision, attempt);
-        if attempt > u64::from(queue.attempts) {
-            // The last worker died instead of reporting a failure.
-            claim.bury(attempt - 1).await?;
-            return Ok(None);
-        }
-        let payload = self.session.client().get(item.key.clone()).await?;
-        match payload {
-            Some(record) => {
-                claim.loaded(record);
-                Ok(Some(claim))
+    async fn claim_now(&self) -> Result<Option<Claim>> {
+        loop {
+            let permit = self.session.client().inner.lifecycle.begin_work()?;
+            let idempotency = Some(random_idempotency_key(OUTCOMES_KEPT));
+            let request = v1::ClaimItemRequest {
+                path: self.queue.keys.path().to_owned(),
+                session: self.session.id(),
+                mark: id::mark(&self.name),
+                attempts: self.queue.attempts,
+                options: Some(v1::WriteOptions { idempotency, ..Default::default() }),
+                abandon: false,
+            };
+
+            // The claim may exist from here on, until the outcome is known.
+            let mut pending =
+                PendingItemClaim { session: &self.session, request: &request, permit: Some(permit) };
+            let outcome = send_claim(&self.session, &request).await;
+            let is_known = outcome.as_ref().err().is_none_or(|error| error.had_no_effect());
+            let permit = pending.permit.take_if(|_| is_known);
+            let response = outcome.map_err(|error| self.session.lost_if_not_found(error))?;
+
+            if let Some((item, permit)) = response.item.zip(permit) {
+                let protocol = RecipeProtocol::Calls;
+                let held =
+                    HeldItem { queue: self.queue.clone(), session: self.session.clone(), item, protocol };
+                return Ok(Some(Claim::new(held, permit)));
             }
-            // Another client has deleted the item.
-            None => {
-                claim.complete().await?;
-                Ok(None)
+            if !response.contended {
+                return Ok(None);
             }
         }
     }
+
+    async fn fallback_if_needed(&mut self) -> Result<Option<&mut KeyWorker>> {
+        match self.session.client().recipe_protocol().await? {
+            RecipeProtocol::Calls => self.fallback = None,
+            RecipeProtocol::Fallback if self.fallback.is_some() => {}
+            RecipeProtocol::Fallback => {
+                self.fallback =
+                    Some(KeyWorker::new(self.queue.clone(), self.session.clone(), self.name.clone()));
+            }
+        }
+        Ok(self.fallback.as_mut())
+    }
 }
 
-fn attempt_of(result: Option<&OpResult>) -> u64 {
-    match result.and_then(|result| result.result.as_ref()) {
-        Some(op_result::Result::UpdatedValue(value)) => {
-            std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()).unwrap_or(1)
-        }
-        _ => 1,
+async fn send_claim(session: &Session, request: &v1::ClaimItemRequest) -> Result<v1::ClaimItemResponse> {
+    let send = |connection, not_after_ms| {
+        let mut request = request.clone();
+        request.options.get_or_insert_default().not_after_ms = not_after_ms;
+        rpc::claim_item(connection, request)
+    };
+    session.client().named_write(true, send, |response| response.header.as_ref()).await
+}
+
+/// Call of `Claim` whose outcome is not known. Dropping it with its permit gives the call up, and releases its item.
+struct PendingItemClaim<'w> {
+    session: &'w Session,
+    request: &'w v1::ClaimItemRequest,
+    permit: Option<WorkPermit>,
+}
+
+impl Drop for PendingItemClaim<'_> {
+    fn drop(&mut self) {
+        let Some(permit) = self.permit.take() else { return };
+        let session = self.session.clone();
+        let request = v1::ClaimItemRequest { abandon: true, ..self.request.clone() };
+        spawn_cleanup(async move {
+            // If this fails, the session's end releases the item.
+            let _ = while_alive(&session, retry_temporary_errors(|| send_claim(&session, &request))).await;
+            drop(permit);
+        });
     }
 }

@@ -21,6 +21,7 @@ pub use pick::Pick;
 
 use super::check_name;
 use super::listing::Listed;
+use super::names::has_target;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::recipes::informer::{Delta, Informer};
@@ -161,6 +162,10 @@ impl ResolvedInstance {
     fn new(id: &str, record: Instance) -> Self {
         Self { id: id.to_owned(), record, in_flight: AtomicUsize::new(0) }
     }
+
+    fn to_listed(&self) -> Listed {
+        Listed { id: self.id.clone(), record: self.record.clone() }
+    }
 }
 
 /// Known instances of a service.
@@ -224,6 +229,9 @@ impl Resolver {
             parse_key(&record.key).ok_or("its key does not name an instance")?;
             serde_json::from_slice::<Instance>(&record.value).map_err(|error| error.to_string())
         });
+        if saved.is_some() {
+            informer.note_saved_copy();
+        }
         let known = saved.iter().flat_map(|table| &table.instances);
         let endpoints = known
             .map(|(id, record)| (id.clone(), Arc::new(ResolvedInstance::new(id, record.clone()))))
@@ -276,11 +284,17 @@ impl Resolver {
 
     /// Returns all usable instances, ordered by name.
     pub fn usable(&self) -> Vec<Listed> {
-        let listed = |endpoint: &Arc<ResolvedInstance>| Listed {
-            id: endpoint.id.clone(),
-            record: endpoint.record.clone(),
-        };
-        self.selection().endpoints.iter().map(listed).collect()
+        self.selection().endpoints.iter().map(|endpoint| endpoint.to_listed()).collect()
+    }
+
+    /// Returns the instances whose sessions have expired within the last minute, and that were usable until then.
+    pub(super) fn expired(&self) -> Vec<Listed> {
+        let (mut candidates, _) = self.inner.state().candidates(Instant::now());
+        // An operator may have taken the traffic from the instances of a name, which their old records do not show.
+        candidates.retain(|candidate| !candidate.listed && !has_target(&candidate.endpoint.record));
+        candidates.iter_mut().for_each(|candidate| candidate.listed = true);
+        let selection = select::select(&candidates, &self.inner.filter);
+        selection.endpoints.iter().map(|endpoint| endpoint.to_listed()).collect()
     }
 
     /// Returns all known instances, whatever their health.
@@ -289,11 +303,7 @@ impl Resolver {
         let of_file = self.inner.saved.as_ref().map_or(0, |table| table.revision);
         let revision = if is_remembered { of_file } else { self.inner.informer.revision() };
         let state = self.inner.state();
-        let listed = |endpoint: &Arc<ResolvedInstance>| Listed {
-            id: endpoint.id.clone(),
-            record: endpoint.record.clone(),
-        };
-        let instances = state.endpoints.values().map(listed).collect();
+        let instances = state.endpoints.values().map(|endpoint| endpoint.to_listed()).collect();
         Table { revision, age: self.age(), is_remembered, instances }
     }
 

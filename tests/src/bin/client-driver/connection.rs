@@ -88,7 +88,9 @@ impl DriverConnection {
     pub async fn session_after_outage(&self) -> CallOutcome<Session> {
         loop {
             match self.session().await {
-                Err(CallFailure::Library(error)) if error.is_passing() => tokio::time::sleep(PAUSE).await,
+                Err(CallFailure::Library(error)) if error.is_passing() && !self.client.is_stopping() => {
+                    tokio::time::sleep(PAUSE).await;
+                }
                 session => return session,
             }
         }
@@ -105,6 +107,16 @@ impl DriverConnection {
     /// Completes when `close` has begun.
     pub async fn closed(&self) {
         let _ = self.is_closed.subscribe().wait_for(|is_closed| *is_closed).await;
+    }
+
+    /// Shuts the client down. Returns whether that has finished within the limit.
+    pub async fn shutdown(&self, limit: Option<Duration>) -> bool {
+        let outcome = match limit {
+            Some(limit) => self.client.shutdown_within(limit).await,
+            None => self.client.shutdown().await,
+        };
+        self.is_closed.send_replace(true);
+        outcome.is_ok()
     }
 
     pub async fn close(&self) -> CallOutcome<()> {

@@ -1,7 +1,7 @@
 //! Locks, leads and shards that the driver holds, and the notices about them.
 
 use crate::protocol::{CallFailure, CallOutcome, boot_time_ns, lock_loss_name, print_line};
-use crate::shards::ShardRun;
+use crate::work::WorkSignals;
 use bytes::Bytes;
 use futures::FutureExt;
 use oarlock_client::wire::{ErrorCode, object_refusal::Reason};
@@ -17,7 +17,7 @@ pub const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 pub enum DriverGrant {
     Lock(Hold),
     Lead(Leadership),
-    Shard(Arc<ShardRun>),
+    Work(Arc<dyn WorkSignals>),
 }
 
 /// Hold that the runner knows by a name.
@@ -34,7 +34,7 @@ impl NamedHold {
         let guard = match &grant {
             DriverGrant::Lock(hold) => hold.guard(),
             DriverGrant::Lead(lead) => lead.guard(),
-            DriverGrant::Shard(run) => run.token.clone(),
+            DriverGrant::Work(work) => work.guard(),
         };
         Self { guard, grant: Mutex::new(Some(Arc::new(grant))), final_loss: OnceLock::new() }
     }
@@ -44,8 +44,8 @@ impl NamedHold {
         match self.grant.lock().expect("no panic").as_deref() {
             Some(DriverGrant::Lock(hold)) => self.check_token(&hold.token()?),
             Some(DriverGrant::Lead(lead)) => self.check_token(&lead.token()?),
-            Some(DriverGrant::Shard(run)) => {
-                run.loss().map_or(Ok(()), |cause| Err(CallFailure::NotHeld(cause)))
+            Some(DriverGrant::Work(work)) => {
+                work.loss().map_or(Ok(()), |cause| Err(CallFailure::NotHeld(cause)))
             }
             None => Err(self.dropped_error()),
         }
@@ -73,7 +73,7 @@ impl NamedHold {
         let lost = match self.grant().as_deref() {
             Some(DriverGrant::Lock(hold)) => hold.lost().boxed(),
             Some(DriverGrant::Lead(lead)) => lead.lost().boxed(),
-            Some(DriverGrant::Shard(_)) | None => return,
+            Some(DriverGrant::Work(_)) | None => return,
         };
         let mut notice = json!({ "notice": "lost", "hold": name });
         let hold = self.clone();
@@ -87,6 +87,17 @@ impl NamedHold {
                 hold.grant.lock().expect("no panic").take();
             }
         });
+    }
+
+    /// Prints a notice when the library asks the holder of a lock or a lead to stop.
+    pub fn report_stop(&self, name: &str) {
+        let stopping = match self.grant().as_deref() {
+            Some(DriverGrant::Lock(hold)) => hold.stopping().boxed(),
+            Some(DriverGrant::Lead(lead)) => lead.stopping().boxed(),
+            Some(DriverGrant::Work(_)) | None => return,
+        };
+        let notice = json!({ "notice": "stop", "hold": name });
+        tokio::spawn(stopping.map(|()| print_line(notice, boot_time_ns())));
     }
 
     /// Checks a lock or a lead at intervals, until its release.
@@ -107,7 +118,7 @@ impl NamedHold {
         let released = match grant.and_then(Arc::into_inner) {
             Some(DriverGrant::Lock(hold)) => hold.release().await,
             Some(DriverGrant::Lead(lead)) => lead.resign().await,
-            Some(DriverGrant::Shard(_)) => return Err(CallFailure::driver("a shard has no release")),
+            Some(DriverGrant::Work(_)) => return Err(CallFailure::driver("a work has no release")),
             None => Ok(()),
         };
         match released {
@@ -125,7 +136,7 @@ impl NamedHold {
         match self.grant().as_deref() {
             Some(DriverGrant::Lock(hold)) => hold.set_metadata(value).await?,
             Some(DriverGrant::Lead(lead)) => lead.proclaim(value).await?,
-            Some(DriverGrant::Shard(_)) => return Err(CallFailure::driver("a shard has no value")),
+            Some(DriverGrant::Work(_)) => return Err(CallFailure::driver("a work has no value")),
             None => return Err(self.dropped_error()),
         }
         Ok(json!({}))

@@ -11,6 +11,7 @@ mod memberships;
 mod protocol;
 mod shards;
 mod streams;
+mod work;
 
 use connection::DriverConnection;
 use holds::NamedHold;
@@ -19,8 +20,14 @@ use protocol::{CallFailure, CallOutcome, DriverCall, NameTable};
 use serde_json::json;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use streams::{DriverStream, DriverView};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
+use work::WorkPlan;
+
+/// Age at which a view counts as a problem.
+const VIEW_AGE_MAX: Duration = Duration::from_secs(15);
 
 /// The client, and the results that the runner has named.
 #[derive(Default)]
@@ -38,6 +45,9 @@ async fn main() {
     log::set_max_level(log::LevelFilter::Warn);
 
     let driver = Arc::new(ScenarioDriver::default());
+    let terminate = signal(SignalKind::terminate()).expect("the runtime handles signals");
+    tokio::spawn(driver.clone().shut_down_at(terminate));
+
     let mut cancellations: HashMap<u64, oneshot::Sender<()>> = HashMap::new();
     let mut lines = input_lines();
     while let Some(line) = lines.recv().await {
@@ -79,6 +89,14 @@ fn input_lines() -> mpsc::UnboundedReceiver<String> {
 }
 
 impl ScenarioDriver {
+    async fn shut_down_at(self: Arc<Self>, mut signal: Signal) {
+        signal.recv().await;
+        if let Some(connection) = self.connection.get() {
+            connection.shutdown(None).await;
+        }
+        std::process::exit(0);
+    }
+
     async fn execute(&self, call: &DriverCall) -> CallOutcome {
         if call.name() == "connect" {
             let connection = Arc::new(DriverConnection::new(call)?);
@@ -88,6 +106,11 @@ impl ScenarioDriver {
         let connection = self.connection.get().ok_or_else(|| CallFailure::driver("connect must be first"))?;
         match call.name() {
             "close" => self.close(connection).await,
+            "shutdown" => Ok(json!({ "finished": connection.shutdown(call.seconds("limit")?).await })),
+            "health" => {
+                let healthy = connection.client.health_problems(VIEW_AGE_MAX).is_empty();
+                Ok(json!({ "ready": connection.client.is_ready(), "healthy": healthy }))
+            }
             "check" => self.holds.get(call.text("hold")?)?.check().map(|()| json!({})),
             "release" => self.holds.get(call.text("hold")?)?.release().await,
             // A Rust client has no `close`. A program that closes its session and drops the client ends its calls.
@@ -101,6 +124,7 @@ impl ScenarioDriver {
 
     async fn execute_while_open(&self, connection: &Arc<DriverConnection>, call: &DriverCall) -> CallOutcome {
         let client = &connection.client;
+        let plan = || WorkPlan::new(client, &self.holds, call);
         match call.name() {
             "get" => keys::get(client, call).await,
             "range" => keys::range(client, call).await,
@@ -110,6 +134,7 @@ impl ScenarioDriver {
                 let name = call.text("as")?;
                 let hold = self.holds.insert(name, NamedHold::of_grant(grant));
                 hold.report_loss(name);
+                hold.report_stop(name);
                 if !call.flag("unchecked") {
                     hold.keep_checking(name);
                 }
@@ -121,6 +146,10 @@ impl ScenarioDriver {
                 Ok(json!({ "valid": client.check_token(&hold.guard).await? }))
             }
             "leader" => locks::leader(client, call).await,
+            "lead" => work::lead(connection, plan()?, call).await,
+            "enqueue" => work::enqueue(client, call).await,
+            "work" => work::consume(connection, plan()?, call).await,
+            "once" => work::once(connection, plan()?, call).await,
             "watch" => self.streams.store(call, DriverStream::watch(client, call).await?),
             "observe" => self.streams.store(call, DriverStream::observe(client, call)?),
             "next" => self.streams.get(call.text("stream")?)?.next().await,
@@ -130,7 +159,7 @@ impl ScenarioDriver {
             "read" => self.views.get(call.text("view")?)?.read(call),
             "create_pool" => shards::create_pool(client, call).await,
             "join_pool" => {
-                let member = shards::join(connection.clone(), self.holds.clone(), call)?;
+                let member = shards::join(connection.clone(), plan()?, call)?;
                 self.memberships.store(call, DriverMembership::Pool(member))
             }
             "ephemeral" => self.memberships.store(call, DriverMembership::ephemeral(connection, call).await?),

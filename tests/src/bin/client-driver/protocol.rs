@@ -36,6 +36,10 @@ pub enum CallFailure {
     Taken,
     Closed,
     Cancelled,
+    /// The work was told to fail.
+    Failed,
+    /// A run has no attempts left.
+    Exhausted,
     Driver(String),
 }
 
@@ -44,13 +48,15 @@ impl CallFailure {
         Self::Driver(message.into())
     }
 
-    fn to_json(&self) -> Value {
+    pub fn to_json(&self) -> Value {
         let (mut answer, message) = match self {
             Self::Library(error) => (library_error(error), error.to_string()),
             Self::NotHeld(cause) => (json!({ "error": "NotHeld", "cause": cause }), "it is lost".into()),
             Self::Taken => (json!({ "error": "Rejected", "code": "TAKEN" }), "the lock is taken".into()),
             Self::Closed => (json!({ "error": "Closed" }), "the client is closed".into()),
             Self::Cancelled => (json!({ "error": "Cancelled" }), "the call was dropped".into()),
+            Self::Failed => (json!({ "error": "Failed" }), "the work was told to fail".into()),
+            Self::Exhausted => (json!({ "error": "Exhausted" }), "no attempt is left".into()),
             Self::Driver(message) => (json!({ "error": "Driver" }), message.clone()),
         };
         answer["message"] = message.into();
@@ -60,7 +66,13 @@ impl CallFailure {
 
 impl From<Error> for CallFailure {
     fn from(error: Error) -> Self {
-        Self::Library(error)
+        if error.is_shutdown() { Self::Closed } else { Self::Library(error) }
+    }
+}
+
+impl std::fmt::Display for CallFailure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.to_json().fmt(f)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Members of pools, and the work on their shards.
 
 use crate::connection::DriverConnection;
-use crate::holds::{CHECK_INTERVAL, DriverGrant, NamedHold};
-use crate::protocol::{CallFailure, CallOutcome, DriverCall, NameTable};
+use crate::protocol::{CallFailure, CallOutcome, DriverCall};
 use crate::protocol::{boot_time_ns, encode, print_line, shard_loss_name};
+use crate::work::{WorkPlan, WorkSignals};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
@@ -11,13 +11,15 @@ use oarlock_client::pool::{Handler, Member, MemberHandle, Owned, Policy, ShardLo
 use oarlock_client::{Client, Token};
 use serde_json::json;
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 /// Time for which a member that leaves waits for successors.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Pause before the work on a shard begins again, after it has ended by itself.
+const RESTART_PAUSE: Duration = Duration::from_millis(500);
 
 pub async fn create_pool(client: &Client, call: &DriverCall) -> CallOutcome {
     client
@@ -37,13 +39,12 @@ pub struct DriverPoolMember {
 /// Begins to join a pool. Once the member has joined, the library replaces its sessions.
 pub fn join(
     connection: Arc<DriverConnection>,
-    holds: Arc<NameTable<NamedHold>>,
+    plan: WorkPlan,
     call: &DriverCall,
 ) -> CallOutcome<DriverPoolMember> {
     let pool = call.bytes("pool")?;
     let instance = call.bytes("instance")?;
     let name = call.text("as")?.to_owned();
-    let linger = call.seconds("linger")?.unwrap_or_default();
     let reports_preparation = call.flag("prepare");
     let (sender, joined) = tokio::sync::oneshot::channel();
     let ended = async move {
@@ -52,7 +53,7 @@ pub fn join(
         let member = member?;
         let owned = member.owned().clone();
         let runs = Mutex::default();
-        Ok(member.run(ScenarioShardHandler { name, linger, reports_preparation, owned, holds, runs }).await?)
+        Ok(member.run(ScenarioShardHandler { name, plan, reports_preparation, owned, runs }).await?)
     };
     let ended = ended.boxed().shared();
     tokio::spawn(
@@ -75,7 +76,7 @@ async fn start_member(connection: &DriverConnection, pool: Bytes, instance: Byte
 impl DriverPoolMember {
     /// Hands the shards over, and leaves.
     pub async fn drain(&self) -> CallOutcome<()> {
-        self.joined.clone().await?.drain(DRAIN_TIMEOUT).await?;
+        self.joined.clone().await?.depart(DRAIN_TIMEOUT).await?;
         self.ended.clone().await
     }
 
@@ -86,20 +87,22 @@ impl DriverPoolMember {
 }
 
 /// One run of the work on a shard.
-pub struct ShardRun {
-    pub token: Token,
+struct ShardRun {
+    token: Token,
     shard: Bytes,
     owned: Owned,
     /// The loss that the library has reported.
     reported_loss: OnceLock<ShardLoss>,
-    /// Time at which the work returns, once it was told to stop.
-    stop_at: OnceLock<Instant>,
+    is_stopping: AtomicBool,
     has_returned: watch::Sender<bool>,
 }
 
-impl ShardRun {
-    /// Returns the protocol's name for the cause if the program may not act on the shard.
-    pub fn loss(&self) -> Option<&'static str> {
+impl WorkSignals for ShardRun {
+    fn guard(&self) -> Token {
+        self.token.clone()
+    }
+
+    fn loss(&self) -> Option<&'static str> {
         let is_owned = self.owned.token(&self.shard).is_ok_and(|token| token == self.token);
         let cause = match self.reported_loss.get() {
             Some(cause) => *cause,
@@ -112,27 +115,21 @@ impl ShardRun {
         Some(shard_loss_name(cause))
     }
 
-    async fn work(self: Arc<Self>, hold: Arc<NamedHold>, name: String) {
-        print_line(
-            json!({ "notice": "started", "hold": name, "token": self.token.revision }),
-            boot_time_ns(),
-        );
-        while self.stop_at.get().is_none_or(|stop_at| Instant::now() < *stop_at) {
-            hold.report_validity(&name);
-            tokio::time::sleep(CHECK_INTERVAL).await;
-        }
-        print_line(json!({ "notice": "stopped", "hold": name, "cause": self.loss() }), boot_time_ns());
-        self.has_returned.send_replace(true);
+    fn is_stopping(&self) -> bool {
+        self.is_stopping.load(SeqCst)
+    }
+
+    fn is_loss_reported(&self) -> bool {
+        self.reported_loss.get().is_some()
     }
 }
 
 struct ScenarioShardHandler {
     /// The runner's name for the member.
     name: String,
-    linger: Duration,
+    plan: WorkPlan,
     reports_preparation: bool,
     owned: Owned,
-    holds: Arc<NameTable<NamedHold>>,
     /// The latest run on each shard.
     runs: Mutex<HashMap<Bytes, Arc<ShardRun>>>,
 }
@@ -148,7 +145,7 @@ impl ScenarioShardHandler {
         if let Some(loss) = loss {
             run.reported_loss.get_or_init(|| loss);
         }
-        run.stop_at.get_or_init(|| Instant::now() + self.linger);
+        run.is_stopping.store(true, SeqCst);
         let _ = run.has_returned.subscribe().wait_for(|has_returned| *has_returned).await;
     }
 }
@@ -163,12 +160,25 @@ impl Handler for ScenarioShardHandler {
             shard: shard.clone(),
             owned: self.owned.clone(),
             reported_loss: OnceLock::new(),
-            stop_at: OnceLock::new(),
+            is_stopping: AtomicBool::new(false),
             has_returned: watch::Sender::new(false),
         });
         self.runs.lock().expect("no panic").insert(shard, run.clone());
-        let hold = self.holds.insert(&name, NamedHold::of_grant(DriverGrant::Shard(run.clone())));
-        tokio::spawn(run.work(hold, name));
+        let plan = self.plan.clone();
+        tokio::spawn(async move {
+            // A Rust program restarts the work on a shard by itself. The other libraries do that for it.
+            loop {
+                let _ = plan.clone().work(name.clone(), run.clone()).await;
+                if run.is_stopping() {
+                    break;
+                }
+                tokio::time::sleep(RESTART_PAUSE).await;
+                if run.is_stopping() {
+                    break;
+                }
+            }
+            run.has_returned.send_replace(true);
+        });
     }
 
     async fn prepare(&self, shard: Bytes, _deadline: SystemTime) {

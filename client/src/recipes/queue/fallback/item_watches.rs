@@ -1,7 +1,7 @@
 //! Wakes an idle worker when an item was put, or may have become claimable.
 
-use super::{CLAIMS, DELAYED, ITEMS, Queue};
 use crate::error::{Error, Result};
+use crate::recipes::queue::{CLAIMS, DELAYED, ITEMS, Queue};
 use crate::watch::{Watch, WatchItem};
 use futures::StreamExt;
 

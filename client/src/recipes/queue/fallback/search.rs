@@ -4,12 +4,12 @@
 //! position up to which all items were claimed. They are still claimed if there are as many claims as items up to that
 //! position. The server counts both without sending them. In that case, the search starts after that position.
 
-use super::{CLAIMS, HOLDS, ITEMS};
 use crate::client::Client;
 use crate::error::Result;
 use crate::kv::{Page, Range};
 use crate::milliseconds::now_ms;
 use crate::recipes::common::RecipeKeys;
+use crate::recipes::queue::{CLAIMS, HOLDS, ITEMS};
 use crate::types::{KeyRange, KeyValue, between};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};

@@ -1,16 +1,17 @@
-//! Task that keeps an instance's record in the cluster, even if sessions are lost.
+//! Registration with transactions and a watch. It serves below release level 6, and for two things that the call
+//! `Register` lacks: a condition on a name's target, and a record that is removed for a while.
 //!
 //! Every change is a transaction on the condition that the key has not changed since this task wrote it. So if another
 //! client has changed the record, for example an operator who has set "draining", the change is never overwritten
 //! unread. And if two processes register the same instance, only the later one continues to write.
 
-use super::check::CheckResult;
-use super::desired::DesiredRegistration;
-use super::names::{RegistrationTarget, is_set_by_name};
-use super::registration::RegistrationState;
-use crate::client::Client;
-use crate::error::{Error, Result};
-use crate::session::{Session, SessionValidity};
+use super::{RegistrationEnd, RegistrationTask, SessionSource, has_lapsed, lapse_changes};
+use crate::error::Error;
+use crate::registry::check::CheckResult;
+use crate::registry::desired::DesiredRegistration;
+use crate::registry::names::is_set_by_name;
+use crate::registry::registration::RegistrationState;
+use crate::session::Session;
 use crate::site::timeline_of;
 use crate::txn::{compare, op};
 use crate::types::KeyValue;
@@ -18,90 +19,15 @@ use crate::watch::{Watch, WatchItem};
 use futures::StreamExt;
 use oarlock_proto::registry::{Health, Instance};
 use oarlock_proto::v1::watch_event::Cause;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// First and longest pause between attempts to register; pauses double.
-const PAUSE: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of records that are remembered from writes with an unknown outcome. If an older one is found in the
 /// cluster, it is treated like one of another client, which costs one more write.
 const UNCONFIRMED_MAX: usize = 16;
 
-/// Source of the session that owns the record.
-pub(super) enum SessionSource {
-    /// Session that the registration opens itself, and replaces when it is lost.
-    Own { client: Client, timeout: Duration },
-    /// Session of the caller. The registration ends with it.
-    Given(Session),
-}
-
-impl SessionSource {
-    pub(super) fn client(&self) -> &Client {
-        match self {
-            Self::Own { client, .. } => client,
-            Self::Given(session) => session.client(),
-        }
-    }
-
-    async fn session(&self) -> Result<Session> {
-        match self {
-            Self::Own { client, timeout } => client.session().timeout(*timeout).open().await,
-            Self::Given(session) => Ok(session.clone()),
-        }
-    }
-}
-
-/// State of the registration, as its handle sees it.
-#[derive(Clone, Debug)]
-pub(super) struct RegistrationStatus {
-    pub(super) state: RegistrationState,
-    /// Number of the latest change of the desired record that was written.
-    pub(super) written: u64,
-    /// The latest error, while the registration is pending.
-    pub(super) error: Option<Error>,
-}
-
-impl RegistrationStatus {
-    pub(super) fn pending(cause: &str) -> Self {
-        let state = RegistrationState::Pending { cause: cause.to_owned() };
-        Self { state, written: 0, error: None }
-    }
-}
-
-/// Reason why a session does not carry the registration any more.
-enum RegistrationEnd {
-    /// The registration has ended, for this reason.
-    Final(String),
-    /// The registration must continue with another session.
-    Retry(Error),
-}
-
-/// State of the task.
-pub(super) struct RegistrationTask {
-    source: SessionSource,
-    key: String,
-    /// Target of the instance, if its service is a name.
-    target: Option<RegistrationTarget>,
-    remove_after: Option<Duration>,
-    desired: Arc<watch::Sender<DesiredRegistration>>,
-    reports: Arc<watch::Sender<Option<CheckResult>>>,
-    status: watch::Sender<RegistrationStatus>,
-    /// Time since which the record should be critical.
-    critical_since: Option<Instant>,
-    /// Owners from which the next session may take the key over.
-    former_owner: FormerOwner,
-    /// The timeline in which the previous session was opened.
-    timeline_before: u64,
-    /// Number of replacements of the cluster that the client had followed then.
-    replacements_before: u32,
-}
-
 /// Owners from which the key may be taken over.
 #[derive(Clone, Copy)]
-enum FormerOwner {
+pub(super) enum FormerOwner {
     /// Any owner: an earlier run of this program, or a process that is to be replaced.
     Anybody,
     /// The previous session of this registration, the owner from which that was to take the key over, or no session.
@@ -137,92 +63,14 @@ struct KnownKey<'s> {
     unconfirmed: Vec<Option<Instance>>,
 }
 
-/// Returns whether the servers may have ended a session, without the client having heard of it.
-fn has_lapsed(validity: &SessionValidity) -> bool {
-    !validity.is_over() && validity.time_left().is_zero()
-}
-
-/// Waits until a session has lapsed, or until a lapsed one is confirmed again. Returns `false` if it has ended.
-async fn lapse_changes(validity: &mut watch::Receiver<SessionValidity>, was_lapsed: bool) -> bool {
-    validity.wait_for(|validity| !validity.is_over() && has_lapsed(validity) != was_lapsed).await.is_ok()
-}
-
 impl RegistrationTask {
-    pub(super) fn new(
-        source: SessionSource,
-        key: String,
-        target: Option<RegistrationTarget>,
-        remove_after: Option<Duration>,
-        desired: Arc<watch::Sender<DesiredRegistration>>,
-        reports: Arc<watch::Sender<Option<CheckResult>>>,
-        status: watch::Sender<RegistrationStatus>,
-    ) -> Self {
-        Self {
-            source,
-            key,
-            target,
-            remove_after,
-            desired,
-            reports,
-            status,
-            critical_since: None,
-            former_owner: FormerOwner::Anybody,
-            timeline_before: 0,
-            replacements_before: 0,
-        }
-    }
-
-    pub(super) async fn run(mut self) {
-        let mut pause = PAUSE;
-        loop {
-            let begun = Instant::now();
-            let error = match self.run_under_session().await {
-                Ok(cause) => return self.end(cause, None),
-                Err(RegistrationEnd::Final(cause)) => return self.end(cause, None),
-                Err(RegistrationEnd::Retry(error)) => error,
-            };
-            let is_given = matches!(self.source, SessionSource::Given(_));
-            if matches!(error, Error::SessionLost { .. }) && is_given {
-                return self.end(error.to_string(), Some(error));
-            }
-            self.fail(error);
-            if begun.elapsed() > PAUSE_MAX {
-                pause = PAUSE;
-            }
-            let mut changes = self.desired.subscribe();
-            tokio::select! {
-                () = tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.5))) => {}
-                _ = changes.wait_for(|desired| desired.leave) => {
-                    return self.end("it was deregistered".into(), None);
-                }
-            }
-            pause = (pause * 2).min(PAUSE_MAX);
-        }
-    }
-
-    fn end(&self, cause: String, error: Option<Error>) {
-        self.status.send_modify(|status| {
-            (status.state, status.error) = (RegistrationState::Ended { cause }, error);
-        });
-    }
-
-    fn fail(&self, error: Error) {
-        self.status.send_modify(|status| {
-            status.state = RegistrationState::Pending { cause: error.to_string() };
-            status.error = Some(error);
-        });
-    }
-
     /// Registers the instance with one session, and keeps its record until the session or the registration ends.
     /// Returns the reason for the end of the registration.
-    async fn run_under_session(&mut self) -> std::result::Result<String, RegistrationEnd> {
-        let session = self.source.session().await.map_err(RegistrationEnd::Retry)?;
-        // In another cluster, the registration begins anew. The key there may be its own, from an earlier stay.
-        let replacements = self.replacements();
-        if std::mem::replace(&mut self.replacements_before, replacements) != replacements {
-            self.former_owner = FormerOwner::Anybody;
-        }
-
+    pub(super) async fn run_with_keys(
+        &mut self,
+        session: Session,
+    ) -> std::result::Result<String, RegistrationEnd> {
+        let replacements = self.replacements_before;
         let mut known = self.claim(&session).await?;
         self.refresh_target().await?;
         self.former_owner =
@@ -240,8 +88,7 @@ impl RegistrationTask {
             }
             let is_lapsed = has_lapsed(&validity.borrow());
             if is_lapsed {
-                let cause = format!("no member has confirmed its session for {:?}", session.timeout());
-                self.status.send_modify(|status| status.state = RegistrationState::Pending { cause });
+                self.lapsed(&session);
             }
             let wanted = self.wanted(&desired);
             if wanted != known.record {
@@ -272,11 +119,6 @@ impl RegistrationTask {
                 }
             }
         }
-    }
-
-    /// Returns the number of replacements of the cluster that the client has followed.
-    fn replacements(&self) -> u32 {
-        self.source.client().inner.endpoints.epoch().lineages
     }
 
     async fn refresh_target(&mut self) -> std::result::Result<(), RegistrationEnd> {
@@ -425,17 +267,11 @@ impl RegistrationTask {
         Ok(())
     }
 
-    /// Uses the health that another client has written as an override. It also counts as a report, so that any program
-    /// that can write keys can report to a check that waits for reports.
     fn take_over_health(&self, foreign: &Instance) {
         if self.target.is_some() && is_set_by_name(foreign) {
             return; // this is no report, and as an override it would outlast the name's next change
         }
-        self.desired.send_modify(|desired| desired.override_health(foreign));
-        if foreign.health != Health::Draining {
-            let report = CheckResult::new(foreign.health, foreign.health_reason.clone());
-            self.reports.send_replace(Some(report));
-        }
+        self.override_health(CheckResult::new(foreign.health, foreign.health_reason.clone()));
     }
 
     fn handle_item(
@@ -471,7 +307,6 @@ impl RegistrationTask {
 
     /// Removes the record, if this registration still owns it.
     async fn leave(&self, known: KnownKey<'_>) -> std::result::Result<String, RegistrationEnd> {
-        let left = "it was deregistered".to_owned();
         let outcome = match &self.source {
             SessionSource::Own { .. } => known.session.clone().close().await,
             SessionSource::Given(session) => {
@@ -482,11 +317,6 @@ impl RegistrationTask {
                 txn.await.map(|_| ())
             }
         };
-        match outcome {
-            Ok(()) | Err(Error::SessionLost { .. }) => Ok(left),
-            Err(error) => {
-                Err(RegistrationEnd::Final(format!("{left}; its record goes with its session: {error}")))
-            }
-        }
+        super::deregistered(outcome)
     }
 }

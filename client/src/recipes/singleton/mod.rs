@@ -19,7 +19,8 @@
 //! # Failure model
 //! A task that returns an error or panics is started again, in this process or another, after a growing pause. If a
 //! task returns `Ok`, it is finished in this process: the process resigns, and the next process runs the task. A lost
-//! session is replaced by a new one.
+//! session is replaced by a new one, also after an outage. A [shutdown](Client::shutdown_within) of the client asks the
+//! task to [stop](Term::stopping), and waits for it.
 //!
 //! ```no_run
 //! use oarlock_client::recipes::singleton::Singleton;
@@ -44,23 +45,21 @@
 //! # }
 //! ```
 
+mod runner;
+
 use crate::client::Client;
-use crate::election::Leadership;
 use crate::error::{Error, Result};
 use crate::session::Session;
 use crate::types::Token;
 use bytes::Bytes;
-use futures::{Stream, StreamExt};
+use futures::Stream;
+use futures::future::BoxFuture;
+use runner::{SingletonCaller, SingletonRunner, TaskOutcome};
 use std::fmt::Display;
 use std::future::Future;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
-
-/// First and longest pause after a failure; pauses double.
-const PAUSE: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+use tokio::task::JoinHandle;
 
 /// Builder of a singleton.
 #[derive(Clone)]
@@ -128,10 +127,9 @@ impl Term {
 
     /// Returns how long the task may still act. Zero when the term is over.
     pub fn valid_for(&self) -> Duration {
-        match *self.phase.borrow() {
-            TermPhase::Leading | TermPhase::Stopping => self.session.valid_for(),
-            TermPhase::Over => Duration::ZERO,
-        }
+        // Without a sender, the singleton was dropped, and has resigned.
+        let is_over = self.phase.has_changed().is_err() || *self.phase.borrow() == TermPhase::Over;
+        if is_over { Duration::ZERO } else { self.session.valid_for() }
     }
 
     /// Returns the session that leads, for writes that have to happen exactly once.
@@ -139,12 +137,26 @@ impl Term {
         &self.session
     }
 
-    /// Completes when the task should end: because of [`Running::stop`], or because another client has asked the leader
-    /// to resign. From then on, the task has the time [`grace`](Singleton::grace) to end.
+    /// Completes when the task should end, and may still write. After [`Running::stop`], or if another client has asked
+    /// the leader to resign, it has the time [`grace`](Singleton::grace). At a shutdown, it has until the time limit.
     pub async fn stopping(&self) {
         let mut phase = self.phase.clone();
         // If the sender was dropped, the term is over, too.
         let _ = phase.wait_for(|phase| *phase != TermPhase::Leading).await;
+    }
+
+    /// Completes when the term is over, so that nothing may act in its name. The task itself is dropped then; this is
+    /// for work that it has spawned.
+    pub async fn lost(&self) {
+        let mut phase = self.phase.clone();
+        let _ = phase.wait_for(|phase| *phase == TermPhase::Over).await;
+    }
+}
+
+impl Client {
+    /// Returns the [`Singleton`] of an election: `client.lead("billing").run(bill).await?`.
+    pub fn lead(&self, name: impl Into<Bytes>) -> Singleton {
+        Singleton::new(self, name)
     }
 }
 
@@ -195,12 +207,52 @@ impl Singleton {
     {
         let (stop, stopped) = watch::channel(false);
         let (standing, seen) = watch::channel(Standing::Standby);
-        let task = move |term| {
-            let work = task(term);
-            async move { work.await.map_err(|error| error.to_string()) }
-        };
-        let runner = SingletonRunner { singleton: self, stopped, standing };
-        Running { stop, standing: seen, task: Some(tokio::spawn(runner.run(task))) }
+        let runner =
+            SingletonRunner { singleton: self, stopped, standing, caller: SingletonCaller::Detached };
+        let task = tokio::spawn(async move {
+            let _ = runner.run(&with_text_errors(task)).await;
+        });
+        Running { stop, standing: seen, task: Some(task) }
+    }
+
+    /// Runs `task` whenever this process leads, like [`start`](Self::start). Returns when the task has returned `Ok`, or
+    /// the client [shuts down](Client::shutdown_within). Logs each error, and campaigns again after 0.5 to 30 s.
+    ///
+    /// # Errors
+    /// The cluster's rejection of an invalid name or value.
+    pub async fn run<F, Fut, E>(self, task: F) -> Result<()>
+    where
+        F: Fn(Term) -> Fut + Send + Sync,
+        Fut: Future<Output = std::result::Result<(), E>> + Send + 'static,
+        E: Display,
+    {
+        let health = self.client.inner.health.clone();
+        let description = self.description();
+        health.note_start(&description);
+
+        let (_stop, stopped) = watch::channel(false);
+        let standing = watch::Sender::new(Standing::Standby);
+        let runner = SingletonRunner { singleton: self, stopped, standing, caller: SingletonCaller::Waiting };
+        runner
+            .run(&with_text_errors(task))
+            .await
+            .inspect_err(|error| health.note_end(description, error.clone()))
+    }
+
+    fn description(&self) -> String {
+        format!("the lead of {:?}", String::from_utf8_lossy(&self.name))
+    }
+}
+
+fn with_text_errors<F, Fut, E>(task: F) -> impl Fn(Term) -> BoxFuture<'static, TaskOutcome> + Send + Sync
+where
+    F: Fn(Term) -> Fut + Send + Sync,
+    Fut: Future<Output = std::result::Result<(), E>> + Send + 'static,
+    E: Display,
+{
+    move |term| {
+        let work = task(term);
+        Box::pin(async move { work.await.map_err(|error| error.to_string()) })
     }
 }
 
@@ -244,152 +296,5 @@ impl Drop for Running {
         if let Some(task) = &self.task {
             task.abort();
         }
-    }
-}
-
-struct SingletonRunner {
-    singleton: Singleton,
-    stopped: watch::Receiver<bool>,
-    standing: watch::Sender<Standing>,
-}
-
-/// Way in which a term ended.
-enum TermEnd {
-    /// The task returned `Ok`, or the singleton was stopped.
-    Done,
-    /// The leadership was lost. Try again after the shortest pause.
-    Lost(String),
-    /// The task failed. Try again after a longer pause.
-    Failed(String),
-}
-
-type TaskOutcome = std::result::Result<(), String>;
-
-impl SingletonRunner {
-    async fn run<F, Fut>(self, task: F)
-    where
-        F: Fn(Term) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = TaskOutcome> + Send + 'static,
-    {
-        let mut pause = PAUSE;
-        while !*self.stopped.borrow() {
-            self.standing.send_replace(Standing::Standby);
-            let why = match self.stand(&task).await {
-                Ok(TermEnd::Done) => break,
-                Ok(TermEnd::Lost(why)) => {
-                    pause = PAUSE;
-                    why
-                }
-                Ok(TermEnd::Failed(why)) => why,
-                Err(error) => error.to_string(),
-            };
-            self.standing.send_replace(Standing::Pausing { why });
-            tokio::select! {
-                () = tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))) => {}
-                () = self.stopped() => break,
-            }
-            pause = (pause * 2).min(PAUSE_MAX);
-        }
-        self.standing.send_replace(Standing::Done);
-    }
-
-    /// Becomes a candidate, leads, and runs the task, once.
-    async fn stand<F, Fut>(&self, task: &F) -> Result<TermEnd>
-    where
-        F: Fn(Term) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = TaskOutcome> + Send + 'static,
-    {
-        let Singleton { client, name, value, timeout, priority, .. } = &self.singleton;
-        let session = client.session().timeout(*timeout).open().await?;
-        let campaign = session.election(name.clone()).campaign(value.clone()).priority(*priority);
-        let elected = tokio::select! {
-            elected = campaign => Some(elected),
-            () = self.stopped() => None,
-        };
-        let ended = match elected {
-            None => Ok(TermEnd::Done),
-            Some(Err(error)) => Err(error),
-            Some(Ok(leadership)) => Ok(self.lead(&session, leadership, task).await),
-        };
-        // Closing only makes the session end sooner. Everything that the session owns is already over.
-        let _ = tokio::time::timeout(Duration::from_secs(1), session.close()).await;
-        ended
-    }
-
-    async fn lead<F, Fut>(&self, session: &Session, leadership: Leadership, task: &F) -> TermEnd
-    where
-        F: Fn(Term) -> Fut,
-        Fut: Future<Output = TaskOutcome> + Send + 'static,
-    {
-        let (phase, receiver) = watch::channel(TermPhase::Leading);
-        let guard = leadership.guard();
-        let term = Term { guard: guard.clone(), session: session.clone(), phase: receiver };
-        self.standing.send_replace(Standing::Leading { token: guard });
-        let mut work = JoinSet::new();
-        work.spawn(task(term));
-        let leadership = Arc::new(leadership);
-        let ended = tokio::select! {
-            ended = wait_until_over(&leadership, &mut work) => ended,
-            is_stop = self.wait_for_end_request(&leadership) => {
-                phase.send_replace(TermPhase::Stopping);
-                let in_time = tokio::time::timeout(self.singleton.grace, wait_until_over(&leadership, &mut work)).await;
-                match in_time {
-                    Ok(TermEnd::Failed(why)) if !is_stop => TermEnd::Failed(why),
-                    _ if is_stop => TermEnd::Done,
-                    _ => TermEnd::Lost("somebody asked for the lead".to_owned()),
-                }
-            }
-        };
-        phase.send_replace(TermPhase::Over);
-        // First stops the task and then resigns, so that the task cannot start in another process while it still runs
-        // here.
-        work.shutdown().await;
-        if let Some(leadership) = Arc::into_inner(leadership) {
-            // If the leadership is already lost, there is nothing to resign from. If this fails, the session's end does
-            // it.
-            let _ = leadership.resign().await;
-        }
-        ended
-    }
-
-    /// Completes when the task should end soon. Returns whether it should end for good.
-    async fn wait_for_end_request(&self, leadership: &Leadership) -> bool {
-        let mut requests = leadership.revocation_requested();
-        tokio::select! {
-            () = self.stopped() => true,
-            Some(_) = requests.next() => false,
-        }
-    }
-
-    async fn stopped(&self) {
-        let mut stopped = self.stopped.clone();
-        // If the sender was dropped, this task is about to be aborted.
-        if stopped.wait_for(|stopped| *stopped).await.is_err() {
-            std::future::pending().await
-        }
-    }
-}
-
-/// Completes when the task has ended, or has to.
-async fn wait_until_over(leadership: &Leadership, work: &mut JoinSet<TaskOutcome>) -> TermEnd {
-    tokio::select! {
-        outcome = work.join_next() => match outcome {
-            Some(Ok(Ok(()))) | None => TermEnd::Done,
-            Some(Ok(Err(why))) => TermEnd::Failed(why),
-            Some(Err(error)) => TermEnd::Failed(format!("the task panicked: {error}")),
-        },
-        lost = leadership.lost() => TermEnd::Lost(lost.to_string()),
-        () = wait_until_invalid(leadership) => TermEnd::Lost("the lead was not confirmed in time".to_owned()),
-    }
-}
-
-/// Completes when the validity of the leadership has ended.
-async fn wait_until_invalid(leadership: &Leadership) {
-    loop {
-        let left = leadership.valid_for();
-        if left.is_zero() {
-            return;
-        }
-        tokio::time::sleep(left).await;
     }
 }
