@@ -62,6 +62,20 @@ async fn a_till_sells_while_the_cluster_is_down() {
     assert_eq!(oarlock.json(&["queue", "stats", "/queues/sales"])["waiting"], 2);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_readmes_service_bills_and_resigns_at_sigterm() {
+    let cluster = Cluster::start(1, &[]).await;
+    let client = oarlock_client::Client::connect(cluster.endpoints()).await.expect("it serves");
+    let child = example(&cluster, "service").env("LISTEN", "127.0.0.1:0").spawn().expect("it is built");
+    let mut service = Writer { child, lines: channel().1 };
+    let has_billed = async || client.get("/app/bills").await.is_ok_and(|bills| bills.is_some());
+    oarlock_test_cluster::eventually("the service bills", has_billed).await;
+
+    service.signal(Signal::SIGTERM);
+    assert!(service.child.wait().expect("it runs").success());
+    assert_eq!(client.election("/app/billing").leader().await.expect("it serves"), None);
+}
+
 /// A process that writes into the ledger of an example.
 struct Writer {
     child: Child,
