@@ -13,9 +13,8 @@
 // # Locks, elections and shards
 //
 // [Client.Lock], [Client.Lead], [Client.JoinPool], [Client.Once] and [Queue.Claim] give the program a [Hold]. A hold
-// depends on the client's
-// session, which the client opens, keeps alive and replaces by itself. A hold can be lost at any time, for example
-// while the process is paused or cut off. So protect the work in two ways:
+// depends on the client's session, which the client opens, keeps alive and replaces by itself. A hold can be lost at
+// any time, for example while the process is paused or cut off. So protect the work in two ways:
 //
 //   - Run it under the hold's Context, which ends as soon as the hold may be lost.
 //   - Pass the hold to writes with [WithGuard], and its Token to other stores. The cluster rejects the writes of a

@@ -60,7 +60,7 @@ func WithExpectEvery(period time.Duration) OnceOption {
 //
 // The context of work ends with ctx, or when the run's lock may be lost. [Client.Shutdown] does not end it, and waits for work. Long
 // work should watch the run's Stopping channel, and return an error unless it is complete.
-func (c *Client) Once(ctx context.Context, job, slot string, work func(ctx context.Context, run *JobRun) error, opts ...OnceOption) (ran bool, err error) {
+func (c *Client) Once(ctx context.Context, job, slot string, work func(context.Context, *JobRun) error, opts ...OnceOption) (ran bool, err error) {
 	settings := runSettings{run: &pb.JobRun{Name: job + "/" + slot}}
 	for _, option := range opts {
 		option.applyToRun(&settings)
