@@ -154,8 +154,8 @@ impl NativeDoor {
         Ok(account.charge(MemoryUse::Standing, bytes))
     }
 
-    /// Waits until a watch has an event, has lost events, or the deadline has passed. The watch has the server's rights.
-    /// Fails when the member stops serving, so that the client goes to another.
+    /// Waits until a watch has an event, has lost events, or the deadline has passed. The watch has the server's
+    /// rights. Fails when the member stops serving, so that the client goes to another.
     pub async fn wait_for_event(&self, spec: WatchSpec, deadline: Instant) -> Out<()> {
         let event = async {
             let mut feed = Feed::open(self.handle(), Caller::Server, spec)?;

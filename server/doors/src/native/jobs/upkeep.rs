@@ -63,8 +63,8 @@ pub(super) async fn note_status(door: &NativeDoor, run: &RequestedRun, event: &J
     let _ = tokio::time::timeout(UPKEEP_TIME_MAX, write).await;
 }
 
-/// Deletes expired records of the run's job. One call in `n` reads the `n`th page, so the average cost hardly grows with
-/// the records. A page that has expired records is free.
+/// Deletes expired records of the run's job. One call in `n` reads the `n`th page, so the average cost hardly grows
+/// with the records. A page that has expired records is free.
 pub(super) async fn remove_expired(door: &NativeDoor, run: &RequestedRun, now_ms: u64) {
     let folder = run.name.rfind('/').map_or("", |slash| &run.name[..=slash]);
     let range = KeyRange::prefix(format!("{RUNS_PREFIX}{folder}").as_bytes());

@@ -64,8 +64,8 @@ impl ClaimCall {
         }
         let candidates = choose_candidates(search.free, rivals);
 
-        // The write is made even without a candidate. An earlier copy of the call may have claimed the last item, or may
-        // still be on its way.
+        // The write is made even without a candidate. An earlier copy of the call may have claimed the last item, or
+        // may still be on its way.
         let txn = candidates.iter().rfold(KvTxn::default(), |next, item| self.claim_or_else(item, next));
         let (header, reply) = self.door.write_txn(txn, &self.options).await?;
 

@@ -1,6 +1,6 @@
 //! `Queues.Wait`: wakes one idle worker for each free item.
 //!
-//! All calls that wait for a queue at this member share one task, which watches the queue and searches it. The task
+//! The calls that wait for a queue at this member share one task, which watches the queue and searches it. The task
 //! *offers* a free item by ending one call. It offers the item again if nobody has claimed it a second later, so a
 //! worker that dies after its call has ended delays the item only by that time.
 

@@ -19,7 +19,7 @@ use oarlock_types::command::{KeyHistoryQuery, KeyRange, QueryReply};
 use oarlock_types::event::{EventKind, Keyspace};
 use oarlock_types::level::Gate;
 use oarlock_types::{Event, Query, Revision, Timeline};
-use record::{CarriedState, Registrant, StoredInstance};
+use record::{CarriedState, InstanceOwner, StoredInstance};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
@@ -68,17 +68,17 @@ fn instance_key(service: &str, instance: &str) -> Form<Bytes> {
     Ok(registry::key(service, instance).into())
 }
 
-fn registrant(registration: u64, session: u64) -> Form<Registrant> {
+fn registrant(registration: u64, session: u64) -> Form<InstanceOwner> {
     if registration == 0 {
         return Err(invalid("registration is 0; choose a random number, and keep it for all calls"));
     }
-    Ok(Registrant { id: format!("{registration:016x}"), session: session::id(session)? })
+    Ok(InstanceOwner { id: format!("{registration:016x}"), session: session::id(session)? })
 }
 
 /// A validated `RegisterRequest`.
 struct RegisterCall {
     key: Bytes,
-    registrant: Registrant,
+    registrant: InstanceOwner,
     own: Instance,
     sequence: u64,
     /// `None` in the first call of a registration.
@@ -184,7 +184,7 @@ impl RegisterCall {
 async fn is_deregistered(
     door: &NativeDoor,
     key: &Bytes,
-    registrant: &Registrant,
+    registrant: &InstanceOwner,
     state: &CarriedState,
     revision: Revision,
 ) -> Out<bool> {

@@ -1,7 +1,7 @@
 //! The stamp in an instance's record, and the state that a client carries from call to call.
 //!
 //! Tools that override the health write the record without the stamp, or leave a stamp that no longer fits the health.
-//! So a call tells their writes from its own without a watch, even if it has never learned the outcome of its own.
+//! A call therefore tells their writes from its own without a watch, even if it never learned the outcome of its own.
 
 use crate::native::composed::cut_text;
 use crate::native::convert::{Form, invalid};
@@ -17,7 +17,7 @@ const RECORD_BYTES_MAX: usize = 512 * 1024;
 const STATE_BYTES_MAX: usize = 8 * TEXT_BYTES_MAX;
 
 /// A process that registers an instance.
-pub struct Registrant {
+pub struct InstanceOwner {
     /// The registration's random number, as text, because many parsers of JSON lose digits.
     pub id: String,
     pub session: SessionId,
@@ -101,7 +101,7 @@ fn health_checksum(instance: &Instance) -> u32 {
     crc32fast::hash(format!("{} {}", instance.health.word(), instance.health_reason).as_bytes())
 }
 
-impl Registrant {
+impl InstanceOwner {
     /// Returns the record to write: the instance's own, with the override if that is worse.
     pub fn stamp(
         &self,
@@ -132,7 +132,7 @@ impl StoredInstance {
     }
 
     /// Returns true if the record is this registration's, perhaps with an operator's change, which keeps the owner.
-    pub fn belongs_to(&self, registrant: &Registrant, state: Option<&CarriedState>) -> bool {
+    pub fn belongs_to(&self, registrant: &InstanceOwner, state: Option<&CarriedState>) -> bool {
         match (self.stamp(), state) {
             (Some(stamp), _) => stamp.id == registrant.id,
             (None, Some(state)) => self.owner == registrant.session || self.owner.get() == state.session,
