@@ -292,7 +292,11 @@ def serve_threads() -> None:
     signal.signal(signal.SIGTERM, lambda *_: spawn(driver.terminate))
     spawn(read_requests)
     while True:
-        request = cancellable.get()
+        try:
+            # Only this thread runs signal handlers, and a signal that another thread receives does not wake it.
+            request = cancellable.get(timeout=0.2)
+        except queue.Empty:
+            continue
         driver.answer(request)
         unanswered.discard(request["id"])
 
