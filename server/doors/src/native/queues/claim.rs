@@ -79,8 +79,14 @@ impl ClaimCall {
             self.load(id).await
         };
         let item = loaded.await.map_err(after_write)?;
-        let contended = item.is_none() && !candidates.is_empty();
+        let contended = item.is_none() && !candidates.is_empty() && self.may_have_free_items().await;
         Ok(v1::ClaimItemResponse { header: Some(header), item, contended })
+    }
+
+    /// Searches again after other workers were faster. If they have taken the last item, the client need not write again.
+    async fn may_have_free_items(&self) -> bool {
+        let search = QueueSearch::run(&self.door, &self.queue, 1, Consistency::Serializable).await;
+        !search.is_ok_and(|search| search.free.is_empty() && search.due.is_empty())
     }
 
     /// Makes delayed items claimable, in their order. If several calls try to move an item, exactly one succeeds.

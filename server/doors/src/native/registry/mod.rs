@@ -9,6 +9,7 @@ use super::composed::{self, delete, header_at, if_unchanged, no_options, put_own
 use super::convert::outcome::Out;
 use super::convert::{Form, invalid, session};
 use super::door::{NativeDoor, signed};
+use super::errors;
 use super::following::read_session;
 use bytes::Bytes;
 use oarlock_node::request::{Consistency, WatchSpec, WriteRequest};
@@ -16,9 +17,9 @@ use oarlock_proto::registry::{self, Instance};
 use oarlock_proto::v1::register_response::Status as RegistrationStatus;
 use oarlock_proto::v1::{self, registry_server::Registry};
 use oarlock_types::command::{KeyHistoryQuery, KeyRange, QueryReply};
-use oarlock_types::event::{EventKind, Keyspace};
+use oarlock_types::event::Keyspace;
 use oarlock_types::level::Gate;
-use oarlock_types::{Event, Query, Revision, Timeline};
+use oarlock_types::{Cause, Query, Revision, Timeline};
 use record::{CarriedState, InstanceOwner, StoredInstance};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
@@ -180,34 +181,48 @@ impl RegisterCall {
     }
 }
 
-/// Returns true if somebody has deleted the registration's own record. The key was missing at `revision`.
+/// Returns true if somebody has deleted the registration's own record. The key was missing at `revision`. Adds an
+/// override to the state that was written after the last call, and has ended with the session.
 async fn is_deregistered(
     door: &NativeDoor,
     key: &Bytes,
     registrant: &InstanceOwner,
-    state: &CarriedState,
+    state: &mut CarriedState,
     revision: Revision,
 ) -> Out<bool> {
     let written = Revision(state.revision);
-    // The record has ended with an earlier session, or another process had the key.
-    if state.session != registrant.session.get() || written == Revision(0) {
+    // Another process had the key, or a failover or a recovery may have lost the write.
+    if written == Revision(0) || written > revision || Timeline::of(written) != Timeline::of(revision) {
         return Ok(false);
     }
-    // A failover or a recovery may have lost the write.
-    if written > revision || Timeline::of(written) != Timeline::of(revision) {
-        return Ok(false);
-    }
-    // The session is read after the key. If it lives now, its end has not removed the record.
-    read_session(door, registrant.session).await?;
 
-    // Another process may have taken the key and left again, between two calls.
     let query = KeyHistoryQuery { range: KeyRange::Key(key.clone()), after: None, limit: CHANGES_READ };
-    let (_, history) = door.query(Query::KeyHistory(query), Consistency::Serializable).await?;
-    let is_takeover = |event: &Event| {
-        event.revision > written
-            && matches!(event.kind, EventKind::Put { owner, .. } if owner != registrant.session)
+    let (_, QueryReply::KeyHistory { events, .. }) =
+        door.query(Query::KeyHistory(query), Consistency::Serializable).await?
+    else {
+        return Err(errors::internal("a question for history was answered with something else"));
     };
-    Ok(!matches!(history, QueryReply::KeyHistory { events, .. } if events.iter().any(is_takeover)))
+    let mut was_own = false;
+    for event in events.into_iter().rev().filter(|event| event.revision >= written) {
+        let is_request = event.cause == Cause::Request;
+        match event.into_key_value().as_ref().map(StoredInstance::of) {
+            Some(stored) if stored.belongs_to(registrant, Some(state)) => {
+                state.health_override = stored.latest_override(state.health_override.take());
+                was_own = true;
+            }
+            // Another process has taken the key and left again, between two calls.
+            Some(_) => return Ok(false),
+            None if was_own && is_request => return Ok(true),
+            // The record has ended with a session.
+            None => was_own = false,
+        }
+    }
+
+    // The history may be compacted. The session is read after the key: if it lives, its end has not removed the record.
+    if state.session != registrant.session.get() {
+        return Ok(false);
+    }
+    read_session(door, registrant.session).await.map(|_| true)
 }
 
 async fn deregister(door: Arc<NativeDoor>, request: v1::DeregisterRequest) -> Out<v1::DeregisterResponse> {
