@@ -40,6 +40,7 @@ func requestKinds() (kindTable, error) {
 	kinds := kindTable{}
 	for _, table := range []func() kindTable{
 		nativeKeyKinds, nativeSessionKinds, nativeLockKinds, nativePoolKinds, nativeAuthKinds, nativeOperatorKinds,
+		nativeComposedKinds,
 		etcdKeyKinds, etcdLeaseKinds, etcdOperatorKinds, routeKinds, restKinds, consoleKinds, dnsKinds, znodeReadKinds,
 		znodeWriteKinds, zooKeeperSessionKinds,
 	} {

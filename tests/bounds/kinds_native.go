@@ -178,6 +178,7 @@ func nativeLockKinds() kindTable {
 		"native/Locks/List":              query(`prefix:"boss"`, `limit:10000`, ""),
 		"native/Locks/OfSession":         query(`session:$session`, `session:7`, ""),
 		"native/Locks/Why":               query(`name:"boss"`, `name:"queue"`, ""),
+		"native/Leaders/FollowLeader":    query(`name:"boss"`, `name:"queue"`, "header"),
 		"native/Locks/FollowSession":     query(`session:$session`+secret, `session:7`+secret, "header"),
 	}
 }
@@ -225,6 +226,7 @@ func nativePoolKinds() kindTable {
 		"native/Pools/RemoveShards":   {ordinary: rpc(pool+repeat(50, `shards:"$n/#"`), named, addShards)},
 		"native/Pools/Join":           {ordinary: small(joinEach.text + metadata4K), many: large(joinEach.text)},
 		"native/Pools/Leave":          {ordinary: small(newMember, joinEach)},
+		"native/Departures/Depart":    {ordinary: small(newMember+`wait_ms:100`, joinEach), many: large(member + `wait_ms:100`)},
 		"native/Pools/Ready":          {ordinary: small(member+`shards:"$n"`, owned)},
 		"native/Pools/Release":        {ordinary: small(member+`shards{shard:"$n" epoch:$token}`, owned)},
 		"native/Pools/Report":         numbers(member, "loads"),
@@ -241,6 +243,37 @@ func nativePoolKinds() kindTable {
 		"native/Pools/Plan":           query(pool+`changes{add{instance:"b" capacity:1}}`, ""),
 		"native/Pools/Route":          query(pool, "version"),
 		"native/Pools/FollowMember":   query(member, "header"),
+	}
+}
+
+func nativeComposedKinds() kindTable {
+	const queue = `path:"/$own" `
+	const claim = `session:$session mark:"m$n" options{idempotency{key:"$own/$n" retain_ms:60000}} `
+	const instance = `service:"$own" instance:"i$n" session:$session registration:1 `
+	const run = `run{name:"$own/$n" token:$token} `
+	itemEach := forEach("native/Queues/Put", queue+`payload:"value"`)
+	largeItemEach := forEach("native/Queues/Put", queue+`payload:`+megabyte)
+	// Each item has a queue of its own, so that its id is known.
+	loneItem := forEach("native/Queues/Put", `path:"/$own/$n"`)
+	loneClaim := forEach("native/Queues/Claim", `path:"/$own/$n" `+claim).giving("token")
+	register := forEach("native/Registry/Register", instance+`record:"{\"address\":\"10.0.0.1\"}"`)
+	runLock := forEach("native/Locks/Acquire", `parts{name:"/oarlock/once/$own/$n" kind{}} claim{session:$session request:$id}`).giving("token")
+
+	return kindTable{
+		"native/Queues/Put": {
+			ordinary: rpc(itemEach.text).sized(times(2000)),
+			large:    rpc(largeItemEach.text).sized(times(100)),
+		},
+		"native/Queues/Claim": {
+			ordinary: rpc(queue+claim, ownSession, itemEach),
+			large:    rpc(queue+claim, ownSession, largeItemEach).sized(reading(100)),
+		},
+		"native/Queues/Wait":         {ordinary: rpc(`path:"/$own/$n" wait_ms:500`).sized(times(2000))},
+		"native/Queues/Finish":       {ordinary: rpc(`path:"/$own/$n" id:"100-00000000000000000001" token:$token complete{}`, ownSession, loneItem, loneClaim)},
+		"native/Registry/Register":   {ordinary: rpc(register.text, ownSession)},
+		"native/Registry/Deregister": {ordinary: rpc(instance, ownSession, register)},
+		"native/Jobs/Begin":          {ordinary: rpc(run, ownSession, runLock)},
+		"native/Jobs/End":            {ordinary: rpc(run+`result:DONE`, ownSession, runLock, forEach("native/Jobs/Begin", run))},
 	}
 }
 
@@ -300,6 +333,7 @@ func nativeOperatorKinds() kindTable {
 		"native/Cluster/ListMembers":     {ordinary: rpc(``)},
 		"native/Cluster/ListInvitations": {ordinary: rootRPC(``)},
 		"native/Cluster/GetAuthority":    {ordinary: rpc(``)},
+		"native/Features/Get":            {ordinary: rpc(``)},
 		"native/Identity/Identify":       {ordinary: rpc(``)},
 		"native/Doctor/Diagnose":         {ordinary: rootRPC(``), many: rootRPC(``, manyLeases, sharedSession, manyLocks)},
 		"native/Maintenance/Status":      {ordinary: rootRPC(``)},

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 /// Kinds of entries that are newer than the last recorded log. When the next release has recorded its log, remove them
 /// from this list.
-const NOT_KEPT_YET: [&str; 0] = [];
+const NOT_KEPT_YET: [&str; 1] = ["pool: depart"];
 
 /// Returns the recorded logs of all releases.
 fn logs() -> Vec<(PathBuf, Log)> {

@@ -1,5 +1,6 @@
 //! Tests of locks, elections, pools, queues and services, through the client library and over HTTP.
 
+mod composed;
 mod discovery;
 mod fleet;
 mod following;
@@ -12,4 +13,5 @@ mod recipes;
 mod registry;
 mod rest;
 mod schedules;
+mod shutdown;
 mod sites;

@@ -192,6 +192,7 @@ names! {
         PoolOp::RemoveShards { .. } => "pool: remove shards",
         PoolOp::Join { .. } => "pool: join",
         PoolOp::Leave { .. } => "pool: leave",
+        PoolOp::Depart { .. } => "pool: depart",
         PoolOp::Ready { .. } => "pool: ready",
         PoolOp::Release { .. } => "pool: release",
         PoolOp::Report { .. } => "pool: report",

@@ -112,7 +112,8 @@ pub fn application_path(method: &MethodDescriptor) -> Option<String> {
     let (service, _) = method.full_name().strip_prefix("oarlock.v1.")?.split_once('.')?;
     let is_offered = match (service, method.name()) {
         ("Sessions", name) => name != "Stream",
-        ("Kv" | "Watch" | "Locks" | "Pools" | "Identity", _)
+        ("Kv" | "Watch" | "Locks" | "Pools" | "Queues" | "Registry" | "Jobs" | "Identity", _)
+        | ("Departures" | "Leaders" | "Features", _)
         | ("Auth", "Login")
         | ("Cluster", "ListMembers")
         | ("Sites", "WaitUntilCovered") => true,

@@ -62,6 +62,7 @@ const WITH_DATA: &[WaitingMethod] = &[
         Some("/v1/api/Locks/FollowSession"),
         Some(r#"{"session":7,"secret":"AQEBAQEBAQEBAQEBAQEBAQ=="}"#),
     ),
+    ("oarlock.v1.Leaders/FollowLeader", Some("/v1/api/Leaders/FollowLeader"), Some(r#"{"name":"YQ=="}"#)),
     ("oarlock.v1.Pools/Route", Some("/v1/api/Pools/Route"), Some(r#"{"pool":"YQ=="}"#)),
     (
         "oarlock.v1.Pools/FollowMember",

@@ -8,7 +8,7 @@ use oarlock_types::pool::{
     PlanStep, PoolJoin, PoolMemberState, PoolOp, PoolPolicy, PoolQuery, PoolReply, PoolState, ShardSet,
     ShardToken, ZoneSpread,
 };
-use oarlock_types::{Query, Revision, SessionId};
+use oarlock_types::{Gate, Query, Revision, SessionId};
 
 /// Names of the pools: one with a fixed number of shards, one with named shards, and one that is created and deleted
 /// repeatedly.
@@ -93,7 +93,8 @@ fn assign(state_view: &mut StateView<'_>, pool: Bytes, state: Option<&PoolState>
 fn work(state_view: &mut StateView<'_>, pool: Bytes, state: Option<&PoolState>) -> PoolOp {
     let (instance, session) = instance(state_view, state);
     let named = shard(state_view, state);
-    match state_view.chance.below(8) {
+    let may_depart = state_view.replica.machine.level().allows(Gate::Departures);
+    match state_view.chance.below(9) {
         0 => PoolOp::Leave { pool, instance, session },
         1..4 => {
             let all = state.map(|state| state.shards.iter().map(|info| info.shard.clone()).collect());
@@ -112,6 +113,7 @@ fn work(state_view: &mut StateView<'_>, pool: Bytes, state: Option<&PoolState>) 
             }
             PoolOp::Release { pool, instance, session, shards }
         }
+        7 if may_depart => PoolOp::Depart { pool, instance, session },
         _ => PoolOp::Report { pool, instance, session, loads: vec![(named, 7)] },
     }
 }

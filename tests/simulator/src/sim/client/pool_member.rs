@@ -1,5 +1,5 @@
 //! Member of the shard pool. It joins with its session, answers handoffs or stalls, writes under the tokens of its
-//! shards, leaves, and crashes. It polls the state of the pool, where the client library has a watch.
+//! shards, departs, leaves, and crashes. It polls the state of the pool, where the client library has a watch.
 
 use super::{ClientContext, ClientKind, RequestPurpose, SimulatedClient};
 use crate::history::{SimulatedOutcome, put, value_of};
@@ -107,7 +107,8 @@ impl SimulatedClient {
                 let shards = vec![self.chance.pick(&self.pool.tokens).clone()];
                 self.ask_as_member(context, PoolOp::Release { pool: POOL, instance, session, shards });
             }
-            5..12 => self.pool.stalled_until = context.now + self.chance.between(200, 2_500) * MS,
+            5 => self.ask_as_member(context, PoolOp::Depart { pool: POOL, instance, session }),
+            6..12 => self.pool.stalled_until = context.now + self.chance.between(200, 2_500) * MS,
             _ if context.now < self.pool.stalled_until => {}
             _ => self.answer_handoffs(context, state, &instance, session),
         }
