@@ -47,7 +47,7 @@ func (c *Config) readSettings() error {
 }
 
 func (c *Config) readEnvironment() {
-	if endpoints := strings.TrimSpace(os.Getenv("OARLOCK_ENDPOINTS")); endpoints != "" {
+	if endpoints := strings.TrimSpace(os.Getenv("OARLOCK_ENDPOINTS")); endpoints != "" && !isHiddenByTest(endpoints) {
 		c.Endpoints = []string{endpoints}
 	}
 	c.Lineage = cmp.Or(c.Lineage, strings.TrimSpace(os.Getenv("OARLOCK_LINEAGE")))

@@ -705,3 +705,118 @@ var Locks_ServiceDesc = grpc.ServiceDesc{
 	},
 	Metadata: "oarlock/v1/lock.proto",
 }
+
+const (
+	Leaders_FollowLeader_FullMethodName = "/oarlock.v1.Leaders/FollowLeader"
+)
+
+// LeadersClient is the client API for Leaders service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// The call needs release level 6; see `Features`.
+type LeadersClient interface {
+	// Streams the leader of an election: first the present one, read linearizably, and then every change of the leader
+	// or its value, and every vacancy. An election that does not exist is vacant. After 2 s of silence it sends a
+	// message without leaders, but only while the member reaches a majority.
+	FollowLeader(ctx context.Context, in *FollowLeaderRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LeaderStates], error)
+}
+
+type leadersClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewLeadersClient(cc grpc.ClientConnInterface) LeadersClient {
+	return &leadersClient{cc}
+}
+
+func (c *leadersClient) FollowLeader(ctx context.Context, in *FollowLeaderRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LeaderStates], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Leaders_ServiceDesc.Streams[0], Leaders_FollowLeader_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[FollowLeaderRequest, LeaderStates]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Leaders_FollowLeaderClient = grpc.ServerStreamingClient[LeaderStates]
+
+// LeadersServer is the server API for Leaders service.
+// All implementations must embed UnimplementedLeadersServer
+// for forward compatibility.
+//
+// The call needs release level 6; see `Features`.
+type LeadersServer interface {
+	// Streams the leader of an election: first the present one, read linearizably, and then every change of the leader
+	// or its value, and every vacancy. An election that does not exist is vacant. After 2 s of silence it sends a
+	// message without leaders, but only while the member reaches a majority.
+	FollowLeader(*FollowLeaderRequest, grpc.ServerStreamingServer[LeaderStates]) error
+	mustEmbedUnimplementedLeadersServer()
+}
+
+// UnimplementedLeadersServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedLeadersServer struct{}
+
+func (UnimplementedLeadersServer) FollowLeader(*FollowLeaderRequest, grpc.ServerStreamingServer[LeaderStates]) error {
+	return status.Error(codes.Unimplemented, "method FollowLeader not implemented")
+}
+func (UnimplementedLeadersServer) mustEmbedUnimplementedLeadersServer() {}
+func (UnimplementedLeadersServer) testEmbeddedByValue()                 {}
+
+// UnsafeLeadersServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to LeadersServer will
+// result in compilation errors.
+type UnsafeLeadersServer interface {
+	mustEmbedUnimplementedLeadersServer()
+}
+
+func RegisterLeadersServer(s grpc.ServiceRegistrar, srv LeadersServer) {
+	// If the following call panics, it indicates UnimplementedLeadersServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Leaders_ServiceDesc, srv)
+}
+
+func _Leaders_FollowLeader_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(FollowLeaderRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(LeadersServer).FollowLeader(m, &grpc.GenericServerStream[FollowLeaderRequest, LeaderStates]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Leaders_FollowLeaderServer = grpc.ServerStreamingServer[LeaderStates]
+
+// Leaders_ServiceDesc is the grpc.ServiceDesc for Leaders service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Leaders_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "oarlock.v1.Leaders",
+	HandlerType: (*LeadersServer)(nil),
+	Methods:     []grpc.MethodDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "FollowLeader",
+			Handler:       _Leaders_FollowLeader_Handler,
+			ServerStreams: true,
+		},
+	},
+	Metadata: "oarlock/v1/lock.proto",
+}

@@ -80,7 +80,8 @@ type PoolsClient interface {
 	Release(ctx context.Context, in *ReleaseShardsRequest, opts ...grpc.CallOption) (*PoolResponse, error)
 	// Reports the load of shards, as their owner measured it. Loads replace weights.
 	Report(ctx context.Context, in *ReportLoadRequest, opts ...grpc.CallOption) (*PoolResponse, error)
-	// Sets the state of a member: active, cordoned or draining.
+	// Sets the state of a member: active, cordoned or draining. The state outlasts the member's session. From release level
+	// 6 on there is one exception: DRAINING with a request id of the member's own session is like `Departures.Depart`.
 	SetMemberState(ctx context.Context, in *SetPoolMemberStateRequest, opts ...grpc.CallOption) (*PoolResponse, error)
 	// Pins a shard to an instance, or removes the pin.
 	Pin(ctx context.Context, in *PinShardRequest, opts ...grpc.CallOption) (*PoolResponse, error)
@@ -402,7 +403,8 @@ type PoolsServer interface {
 	Release(context.Context, *ReleaseShardsRequest) (*PoolResponse, error)
 	// Reports the load of shards, as their owner measured it. Loads replace weights.
 	Report(context.Context, *ReportLoadRequest) (*PoolResponse, error)
-	// Sets the state of a member: active, cordoned or draining.
+	// Sets the state of a member: active, cordoned or draining. The state outlasts the member's session. From release level
+	// 6 on there is one exception: DRAINING with a request id of the member's own session is like `Departures.Depart`.
 	SetMemberState(context.Context, *SetPoolMemberStateRequest) (*PoolResponse, error)
 	// Pins a shard to an instance, or removes the pin.
 	Pin(context.Context, *PinShardRequest) (*PoolResponse, error)
@@ -1035,5 +1037,121 @@ var Pools_ServiceDesc = grpc.ServiceDesc{
 			ServerStreams: true,
 		},
 	},
+	Metadata: "oarlock/v1/pool.proto",
+}
+
+const (
+	Departures_Depart_FullMethodName = "/oarlock.v1.Departures/Depart"
+)
+
+// DeparturesClient is the client API for Departures service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// The call needs release level 6; see `Features`.
+type DeparturesClient interface {
+	// Hands the shards of an instance over before it leaves its pool. The instance is DRAINING until its session ends, so
+	// a process that is killed meanwhile comes back in its former state. Waits for the hand-over, while the instance
+	// answers `FollowMember` as usual. Repeat the call until it is `finished` or your time is up; then stop the remaining
+	// work, and call `Leave`. Safe to repeat. Refused with NOT_MEMBER if the instance is no member under this session.
+	// Needs the permission of `Leave`.
+	Depart(ctx context.Context, in *DepartPoolRequest, opts ...grpc.CallOption) (*DepartPoolResponse, error)
+}
+
+type departuresClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewDeparturesClient(cc grpc.ClientConnInterface) DeparturesClient {
+	return &departuresClient{cc}
+}
+
+func (c *departuresClient) Depart(ctx context.Context, in *DepartPoolRequest, opts ...grpc.CallOption) (*DepartPoolResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DepartPoolResponse)
+	err := c.cc.Invoke(ctx, Departures_Depart_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// DeparturesServer is the server API for Departures service.
+// All implementations must embed UnimplementedDeparturesServer
+// for forward compatibility.
+//
+// The call needs release level 6; see `Features`.
+type DeparturesServer interface {
+	// Hands the shards of an instance over before it leaves its pool. The instance is DRAINING until its session ends, so
+	// a process that is killed meanwhile comes back in its former state. Waits for the hand-over, while the instance
+	// answers `FollowMember` as usual. Repeat the call until it is `finished` or your time is up; then stop the remaining
+	// work, and call `Leave`. Safe to repeat. Refused with NOT_MEMBER if the instance is no member under this session.
+	// Needs the permission of `Leave`.
+	Depart(context.Context, *DepartPoolRequest) (*DepartPoolResponse, error)
+	mustEmbedUnimplementedDeparturesServer()
+}
+
+// UnimplementedDeparturesServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedDeparturesServer struct{}
+
+func (UnimplementedDeparturesServer) Depart(context.Context, *DepartPoolRequest) (*DepartPoolResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Depart not implemented")
+}
+func (UnimplementedDeparturesServer) mustEmbedUnimplementedDeparturesServer() {}
+func (UnimplementedDeparturesServer) testEmbeddedByValue()                    {}
+
+// UnsafeDeparturesServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to DeparturesServer will
+// result in compilation errors.
+type UnsafeDeparturesServer interface {
+	mustEmbedUnimplementedDeparturesServer()
+}
+
+func RegisterDeparturesServer(s grpc.ServiceRegistrar, srv DeparturesServer) {
+	// If the following call panics, it indicates UnimplementedDeparturesServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Departures_ServiceDesc, srv)
+}
+
+func _Departures_Depart_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DepartPoolRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DeparturesServer).Depart(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Departures_Depart_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DeparturesServer).Depart(ctx, req.(*DepartPoolRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Departures_ServiceDesc is the grpc.ServiceDesc for Departures service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Departures_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "oarlock.v1.Departures",
+	HandlerType: (*DeparturesServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Depart",
+			Handler:    _Departures_Depart_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
 	Metadata: "oarlock/v1/pool.proto",
 }

@@ -39,6 +39,13 @@ PAUSED_RETRY = 0.25
 FIRST_ATTEMPT = 1.0
 # Lets a call for which nobody waits stay with a busy member, instead of causing a failover.
 BACKGROUND_EXTRA_TIME = 4.0
+# Seconds for which a member waits for news in one long poll, at most.
+LONGEST_SERVER_WAIT = 5.0
+# The release level with the calls for queues, jobs, registrations, departures and leaders.
+_THIN_CLIENT_LEVEL = 6
+# Seconds after which the client asks again whether a lower level has risen.
+_LEVEL_INTERVAL = 5.0
+_GET_FEATURES = "Features/Get"
 LIST_MEMBERS = "Cluster/ListMembers"
 SESSION_STREAMS = ("Locks/FollowSession", "Pools/FollowMember")
 # The size for which a write's attempt gets another second. A write that is cut off would have an unknown outcome.
@@ -77,6 +84,10 @@ class Call:
         self.outlasts_pause = False
         # Whether reads take the member's own state, which needs no majority.
         self.is_stale = False
+        # Seconds for which the member may wait before it answers. Such an attempt ends at once when it is cancelled.
+        self.server_wait = 0.0
+        # The member for the first attempt, if it is not the one in use.
+        self.first_choice: Choice | None = None
         self._cancelled = cancelled
         # Each runs before each attempt, and raises if the request must not go to that generation of the cluster.
         self._checks: tuple[Callable[[Generation], None], ...] = ()
@@ -84,10 +95,24 @@ class Call:
         self._choice = transport.members.current
         self.generation = transport.generation
 
+    @property
+    def is_cancelled(self) -> bool:
+        return self.transport.closed.is_set or (self._cancelled is not None and self._cancelled.is_set)
+
+    def needs_fallback(self) -> bool:
+        """Returns whether a member may lack the calls of release 0.6. To try one could leave its outcome unknown."""
+        transport = self.transport
+        level, asked_at = transport.generation.levels.get(transport.tracker.cluster_id, (0, -math.inf))
+        if level < _THIN_CLIENT_LEVEL and now() - asked_at >= _LEVEL_INTERVAL:
+            level = self._ask_for_level()
+            self.generation.levels[transport.tracker.cluster_id] = (level, now())
+        return level < _THIN_CLIENT_LEVEL
+
     def renewed(self) -> "Call":
         """Returns the same call with its whole timeout."""
         call = Call(self.transport, self.timeout, self._cancelled)
         call.is_stale = self.is_stale
+        call.server_wait = self.server_wait
         call._checks = self._checks
         return call
 
@@ -284,6 +309,18 @@ class Call:
             if error.code != "PERMISSION_DENIED":
                 raise
 
+    def _ask_for_level(self) -> int:
+        def send(attempt: Attempt) -> int:
+            try:
+                return get_int(self.transport.exchange(attempt, _GET_FEATURES, {}), "release_level")
+            except Error as error:
+                # A member before release 0.6 lacks the call, and has not failed.
+                if error.code != NO_API:
+                    raise
+                return 0
+
+        return self._without_effect(_GET_FEATURES, send)
+
     def _succeeded(self, response: Json) -> Json:
         transport = self.transport
         transport.members.succeeded(self._choice.endpoint)
@@ -322,7 +359,7 @@ class Call:
         self, send: Callable[[Attempt], _Result], may_continue: Callable[[Error], bool], extra_time: float = 0
     ) -> _Result:
         transport = self.transport
-        limit = FIRST_ATTEMPT + extra_time
+        limit = FIRST_ATTEMPT + extra_time + (BACKGROUND_EXTRA_TIME if self.server_wait else 0)
         logins = 0
         without_api: set[Endpoint] = set()
         failure: Error = NotProposed(f"the call could not be sent within {self.timeout:g} s", "TIMED_OUT")
@@ -369,7 +406,8 @@ class Call:
         """Waits until the member in use is known to belong to the client's cluster."""
         tracker = self.transport.tracker
         while True:
-            self._choice = self.transport.members.current
+            self._choice = self.first_choice or self.transport.members.current
+            self.first_choice = None
             link = tracker.link(self._choice, min(now() + limit, self.deadline))
             if not tracker.is_outdated(link):
                 break
@@ -377,7 +415,8 @@ class Call:
         self._choice = link.choice
         self.generation = link.generation
         tracker.report_member(link)
-        return Attempt(link.choice, token, min(now() + limit, self.deadline), self._cancelled, link.expected_cluster)
+        deadline = min(now() + limit, self.deadline) + self.server_wait
+        return Attempt(link.choice, token, deadline, self._cancelled, link.expected_cluster, self.server_wait)
 
     def _check(self, generation: Generation) -> None:
         for check in self._checks:
@@ -416,5 +455,4 @@ class Call:
         self.transport.backoff.wait_for_turn(self.deadline, lambda: self._has_time_for(0))
 
     def _has_time_for(self, seconds: float) -> bool:
-        is_cancelled = self.transport.closed.is_set or (self._cancelled is not None and self._cancelled.is_set)
-        return not is_cancelled and self.deadline - now() > seconds
+        return not self.is_cancelled and self.deadline - now() > seconds
