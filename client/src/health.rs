@@ -27,7 +27,7 @@ impl Client {
     /// than `max_age`, and leads or memberships that an error has ended or keeps from their session. Makes no request.
     /// Allow at least 15 s, because a healthy view is confirmed only every few seconds.
     ///
-    /// All replicas have problems during an outage, so use [`is_ready`](Self::is_ready) for probes.
+    /// Every replica has problems during an outage, so use [`is_ready`](Self::is_ready) for probes.
     pub fn health_problems(&self, max_age: Duration) -> Vec<String> {
         let mut problems: Vec<String> = {
             let state = self.inner.health.state();

@@ -302,7 +302,6 @@ recipe_calls! {
     finish_item(FinishItemRequest) -> FinishItemResponse;
     depart_pool(DepartPoolRequest) -> DepartPoolResponse;
     register(RegisterRequest) -> RegisterResponse;
-    deregister(DeregisterRequest) -> DeregisterResponse;
     begin_job(BeginJobRequest) -> BeginJobResponse;
     end_job(EndJobRequest) -> EndJobResponse;
 }

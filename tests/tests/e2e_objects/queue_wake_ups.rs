@@ -17,7 +17,11 @@ async fn a_delayed_item_that_is_put_during_a_search_wakes_the_worker() {
     let session = consumer.session().timeout(NEVER).open().await.expect("it opens");
     let mut worker = Queue::new(&consumer, "/jobs").worker(&session, "worker");
 
-    // The response to the first read stays in the proxy until the item is put.
+    // The client asks for the release level before its first claim.
+    let mut other = Queue::new(&consumer, "/other").worker(&session, "worker");
+    assert!(other.try_claim().await.expect("it serves").is_none());
+
+    // The response to the first request stays in the proxy until the item is put.
     proxy.delay(Duration::ZERO, NEVER);
     let claimed = tokio::spawn(async move { worker.claim().await });
     let has_asked = async || String::from_utf8_lossy(&proxy.recorded()).contains("/jobs");

@@ -27,9 +27,9 @@ pub(super) struct SingletonRunner {
 /// Way in which the program learns of failures.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SingletonCaller {
-    /// It reads them from [`Running::standings`](super::Running::standings).
+    /// The program reads them from [`Running::standings`](super::Running::standings).
     Detached,
-    /// It waits in [`Singleton::run`], which logs failures and returns those that cannot pass.
+    /// The program waits in [`Singleton::run`], which logs failures and returns those that cannot pass.
     Waiting,
 }
 

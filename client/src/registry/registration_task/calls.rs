@@ -1,6 +1,6 @@
 //! Registration with the call `Register`, in which the server tells this process's writes from those of others.
 
-use super::{RegistrationEnd, RegistrationTask, SessionSource, has_lapsed, lapse_changes};
+use super::{RegistrationEnd, RegistrationTask, has_lapsed, lapse_changes};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::recipes::common::while_alive;
@@ -75,7 +75,8 @@ impl RegistrationTask {
         loop {
             let desired = changes.borrow_and_update().clone();
             if desired.leave {
-                return self.deregister(session).await;
+                // Closing removes the record, and no delayed call can bring it back.
+                return super::deregistered(session.clone().close().await);
             }
             let record = serde_json::to_string(&desired.record())
                 .map_err(|error| RegistrationEnd::Final(error.to_string()))?;
@@ -159,23 +160,5 @@ impl RegistrationTask {
             });
         }
         Ok(RegisterPurpose::Poll)
-    }
-
-    /// Removes the record, unless another process has replaced it.
-    async fn deregister(&self, session: &Session) -> std::result::Result<String, RegistrationEnd> {
-        let outcome = match &self.source {
-            SessionSource::Own { .. } => session.clone().close().await,
-            SessionSource::Given(_) => {
-                let v1::RegisterRequest { service, instance, registration, .. } = self.calls.request.clone();
-                let request =
-                    v1::DeregisterRequest { service, instance, session: session.id(), registration };
-                session
-                    .client()
-                    .call(true, |connection| rpc::deregister(connection, request.clone()))
-                    .await
-                    .map(drop)
-            }
-        };
-        super::deregistered(outcome)
     }
 }

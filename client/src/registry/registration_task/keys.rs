@@ -1,5 +1,6 @@
-//! Registration with transactions and a watch. It serves below release level 6, and for two things that the call
-//! `Register` lacks: a condition on a name's target, and a record that is removed for a while.
+//! Registration with transactions and a watch. It serves below release level 6, and for what the call `Register`
+//! lacks: a condition on a name's target, a record that is removed for a while, and a removal that no delayed write can
+//! undo although the caller's session goes on.
 //!
 //! Every change is a transaction on the condition that the key has not changed since this task wrote it. So if another
 //! client has changed the record, for example an operator who has set "draining", the change is never overwritten

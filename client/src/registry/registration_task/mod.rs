@@ -195,7 +195,8 @@ impl RegistrationTask {
         // The two protocols recognize their own records in different ways, so a registration stays with the keys once
         // it has used them.
         let protocol = session.client().recipe_protocol().await.map_err(RegistrationEnd::Retry)?;
-        let needs_keys = self.target.is_some() || self.remove_after.is_some();
+        let is_given = matches!(self.source, SessionSource::Given(_));
+        let needs_keys = is_given || self.target.is_some() || self.remove_after.is_some();
         if protocol == RecipeProtocol::Calls
             && !needs_keys
             && matches!(self.former_owner, FormerOwner::Anybody)
