@@ -151,6 +151,9 @@ impl<'a> RetriedCall<'a> {
             endpoints.give_up_silent(generation);
             return Err(not_sent("a member gives no sign of life"));
         }
+        if self.client.inner.options.makes_long_polls {
+            probe.postpone(Duration::from_millis(call.wait_ms().into()));
+        }
         let may_ask_another = self.retries && self.repeatable;
         let long = self.time_left() / TRIES_PER_DEADLINE;
         let response = timeout_at(self.end, send(call));
@@ -230,7 +233,9 @@ impl Client {
 
     /// Returns a copy of the client whose calls have time for a whole [long poll](CallConnection::wait_ms).
     pub(crate) fn for_long_polls(&self) -> Self {
-        self.with_deadline(LONG_POLL_DEADLINE)
+        let mut options = self.inner.options.clone().deadline(LONG_POLL_DEADLINE);
+        options.makes_long_polls = true;
+        self.with_options(options)
     }
 
     /// Returns the connection in use, for a stream.

@@ -45,6 +45,8 @@ pub struct ClientBuilder {
     /// Time limit for each call, including its retries.
     pub(crate) deadline: Duration,
     pub(crate) is_deadline_default: bool,
+    /// True if members hold the calls on purpose, so that a late response is no sign of trouble.
+    pub(crate) makes_long_polls: bool,
     pub(crate) connect: ConnectOptions,
     pub(crate) retries: bool,
     pub(crate) hedge_requests: bool,
@@ -238,6 +240,7 @@ impl Client {
         ClientBuilder {
             deadline: Duration::from_secs(10),
             is_deadline_default: true,
+            makes_long_polls: false,
             connect: ConnectOptions::default(),
             retries: true,
             hedge_requests: true,
@@ -257,7 +260,7 @@ impl Client {
         self.with_options(self.inner.options.clone().without_retries())
     }
 
-    fn with_options(&self, options: ClientBuilder) -> Self {
+    pub(crate) fn with_options(&self, options: ClientBuilder) -> Self {
         Self { inner: Arc::new(ClientInner { options, ..ClientInner::clone(&self.inner) }) }
     }
 

@@ -32,6 +32,11 @@ impl LivenessProbe {
         self.request = None;
     }
 
+    /// Records that the member owes its response only after this time.
+    pub(crate) fn postpone(&mut self, wait: Duration) {
+        self.since = Instant::now() + wait;
+    }
+
     /// Completes when the member has been silent for too long. Cancel-safe: the next call continues the
     /// probe.
     pub(crate) async fn silence(&mut self) {
