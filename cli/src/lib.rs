@@ -63,8 +63,7 @@ pub fn main() -> ExitCode {
     }
     let permission = NeededPermission::of(&arguments.verb);
     let read_only = ReadOnlyCommand::of(&arguments.verb);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let outcome = match runtime {
+    let outcome = match build_runtime(&arguments.verb) {
         Ok(runtime) => runtime.block_on(boxed(arguments)),
         Err(error) => Err(CommandError::Local(format!("cannot start the runtime: {error}"))),
     };
@@ -83,6 +82,15 @@ pub fn main() -> ExitCode {
         interrupt::end_by_sigint();
     }
     code
+}
+
+fn build_runtime(verb: &Verb) -> std::io::Result<tokio::runtime::Runtime> {
+    let mut builder = match verb {
+        // A registration idles beside each service of a machine, and a keep-alive would wake up several threads.
+        Verb::Service(args::ServiceVerb::Register(_)) => tokio::runtime::Builder::new_current_thread(),
+        _ => tokio::runtime::Builder::new_multi_thread(),
+    };
+    builder.enable_all().build()
 }
 
 /// Sets variables in this process, so that every child inherits them: commands under a lock as well as the health

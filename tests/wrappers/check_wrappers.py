@@ -23,9 +23,10 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(HERE.parent / "cluster"))
 
 from members import TIMEOUT, SteadyCluster
-from wrapper_cases import FOLLOWERS, JOBS, SWITCHING_JOBS, WrapperCase, all_pairs
+from wrapper_cases import FOLLOWERS, JOBS, SURROUNDINGS, SWITCHING_JOBS, WrapperCase, all_pairs
 from wrapper_followers import check_follower
 from wrapper_rules import WrapperCheck, reference_of
+from wrapper_surroundings import check_surroundings
 from wrapper_terminal import UserTerminal, WrapperTestbed
 
 NAMESPACES = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
@@ -80,6 +81,8 @@ def play(testbed: WrapperTestbed, case: WrapperCase, reference: Callable[[Wrappe
         try:
             if case.command in FOLLOWERS:
                 check_follower(terminal, case)
+            elif case.event in SURROUNDINGS:
+                check_surroundings(terminal, case)
             else:
                 WrapperCheck(terminal, case, reference).run()
         except (AssertionError, OSError, ValueError) as error:

@@ -62,10 +62,17 @@ SIGNAL_EVENTS = [
     for name in ["SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGKILL"]
     for target in ["wrapper", "group"]
 ]
-EVENTS = ["end", "Ctrl-C", "Ctrl-Z", "closed terminal", "lost lock", "max-time", "SIGTERM to the unit", *SIGNAL_EVENTS]
+# `killall /usr/bin/oarlock` reaches each process that runs the program: the wrapper and its helpers, but not the job.
+SIGNAL_EVENTS += ["SIGTERM to the program", "SIGHUP to the program", "SIGTERM to the unit"]
+EVENTS = ["end", "Ctrl-C", "Ctrl-Z", "closed terminal", "lost lock", "max-time", "killed keeper", *SIGNAL_EVENTS]
 OUTPUTS = ["terminal", "file", "full disk", "closed pipe", "full pipe"]
 # Commands without a job, for which only the output and the user vary.
 FOLLOWERS = ["render", "agent", "pool join without a command", "archive run"]
+# Events that are played once, outside of the pairs.
+IGNORED_SIGCHLD = "SIGTERM with SIGCHLD ignored"
+FOREIGN_PROC = "SIGTERM with the /proc of another namespace"
+SIGNALLED_HELPERS = "SIGTERM after one to the wrapper's child"
+SURROUNDINGS = [IGNORED_SIGCHLD, FOREIGN_PROC, SIGNALLED_HELPERS]
 
 
 class WrapperCase(NamedTuple):
@@ -85,6 +92,8 @@ class WrapperCase(NamedTuple):
             or (self.command in ["service register", "pool join"] and self.event == "lost lock")
             # A member of a pool runs in the background, so that Ctrl-C leaves it time to hand its shards over.
             or (self.command == "pool join" and self.job == "reader")
+            # Only the keeper knows the daemons, and only a lock shows an early release.
+            or (self.event == "killed keeper" and (self.job == "daemon" or not WRAPPERS[self.command].lock))
         )
 
     def pairs(self) -> set[tuple[tuple[int, str], ...]]:
@@ -108,5 +117,10 @@ def all_pairs(seed: int, jobs: Sequence[str], users: Sequence[str]) -> list[Wrap
                 cases.append(case)
 
     cases += [WrapperCase(command, "", "", *rest) for command, *rest in itertools.product(FOLLOWERS, OUTPUTS, users)]
+    cases += [WrapperCase("lock", "plain", event, "file", users[0]) for event in SURROUNDINGS if event != FOREIGN_PROC]
+    if "su" in jobs:
+        # These need root: a namespace, and a process that the wrapper may not kill.
+        cases.append(WrapperCase("lock", "plain", FOREIGN_PROC, "file", "root"))
+        cases.append(WrapperCase("lock", "su", "killed keeper", "file", "nobody"))
     chooser.shuffle(cases)
     return cases

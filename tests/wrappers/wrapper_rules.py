@@ -16,6 +16,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable
+from pathlib import Path
 
 from members import WaitTimeout, wait_until
 from wrapper_cases import JOBS, RUNBOOK, SWITCHING_JOBS, WRAPPERS, WrapperCase
@@ -32,7 +33,7 @@ DAEMON_AGE = 3
 # Events after which the session expires.
 EXPIRIES = {"Ctrl-Z", "SIGKILL to the wrapper", "SIGKILL to the group"}
 # Events that a command may take as a request to reload.
-RELOADS = {f"{name} to the {target}" for name in ["SIGHUP", "SIGUSR1"] for target in ["wrapper", "group"]}
+RELOADS = {f"{name} to the {target}" for name in ["SIGHUP", "SIGUSR1"] for target in ["wrapper", "group", "program"]}
 # Wrappers that have succeeded if they have given their work back.
 WORKERS = {"queue run", "pool join"}
 
@@ -86,16 +87,34 @@ class JobRun:
             os.killpg(self.terminal.caller(), signal.Signals[event.split()[0]])
         elif event.endswith("to the unit"):
             # With its default KillMode, systemd signals the main process, and then each of the others.
-            for pid in sorted(pid for pid in self.terminal.processes() if self._is_below_wrapper(pid)):
+            for pid in self.processes():
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGTERM)
+        elif event.endswith("to the program"):
+            for pid in self.processes_of_program():
+                os.kill(pid, signal.Signals[event.split()[0]])
+        elif event == "killed keeper":
+            os.kill(self.processes_of_program()[-1], signal.SIGKILL)
 
-    def _is_below_wrapper(self, pid: int) -> bool:
-        with contextlib.suppress(OSError):
-            while pid not in [0, self.wrapper]:
-                with open(f"/proc/{pid}/stat") as stat:
-                    pid = int(stat.read().rsplit(") ", 1)[1].split()[1])
-        return pid == self.wrapper
+    def processes(self) -> list[int]:
+        """Returns the wrapper and the processes below it, parents before their children."""
+        parents = {}
+        for pid in self.terminal.processes():
+            with contextlib.suppress(OSError):
+                parents[pid] = int(Path(f"/proc/{pid}/stat").read_text().rsplit(") ", 1)[1].split()[1])
+        found = [self.wrapper]
+        for pid in found:
+            found += [child for child, parent in parents.items() if parent == pid]
+        return found
+
+    def processes_of_program(self) -> list[int]:
+        """Returns those of `processes` that run the same file as the wrapper. The keeper is the last."""
+        found = []
+        for pid in self.processes():
+            with contextlib.suppress(OSError):
+                if os.path.samefile(f"/proc/{pid}/exe", f"/proc/{self.wrapper}/exe"):
+                    found.append(pid)
+        return found
 
 
 class WrapperCheck:
@@ -223,11 +242,11 @@ class WrapperCheck:
             requests.pop()
         # These programs pass on a signal that their child has got anyway. The helper of a killed sudo sends its own signals.
         is_relayed = case.job in SWITCHING_JOBS and case.event == "SIGTERM to the unit"
-        is_relayed |= case.job == "sudo" and case.event in ["SIGKILL to the group", "Ctrl-Z"]
+        is_relayed |= case.job == "sudo" and case.event in ["SIGKILL to the group", "killed keeper", "Ctrl-Z"]
         require(len(requests) <= 1 or is_relayed, 2, f"the job got {requests}")
         require(notes.count("SIGUSR1") <= 1, 2, "the job got SIGUSR1 twice")
 
-        is_killed = case.event == "SIGKILL to the group" or (case.event == "Ctrl-Z" and self.expires)
+        is_killed = case.event in ["SIGKILL to the group", "killed keeper"] or (case.event == "Ctrl-Z" and self.expires)
         if is_killed or has_survived or is_relayed or case.event == "lost lock":
             return
         if case.event in ["end", "Ctrl-Z"]:
@@ -245,8 +264,8 @@ class WrapperCheck:
     def check_status(self) -> None:
         case = self.case
         status = self.terminal.status()
-        if case.event == "lost lock" or (case.event == "Ctrl-Z" and self.expires):
-            require(status not in [0, None], 3, f"the script saw {status} after the loss of the lock")
+        if case.event in ["lost lock", "killed keeper"] or (case.event == "Ctrl-Z" and self.expires):
+            require(status not in [0, None], 3, f"the script saw {status} after the loss of the lock or the keeper")
             return
 
         if (case.command, case.event) == ("pool join", "SIGINT to the group"):

@@ -8,9 +8,16 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Programs that pass SIGTERM on to their child, which would get it twice. The first two also kill it 2 s later.
 const SIGNAL_RELAYS: [&str; 4] = ["su", "runuser", "sudo", "timeout"];
+/// Interval of checks after SIGKILL.
+const KILL_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// Time after SIGKILL when the remaining processes are named, such as those that wait for a disk.
+const KILL_TIME_MAX: Duration = Duration::from_secs(5);
+/// Interval of checks once they are named.
+const SURVIVOR_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The sessions that tell a job from its daemons.
 pub(super) struct JobSessions {
@@ -74,13 +81,32 @@ pub(super) fn wake(processes: &[&Process]) {
     }
 }
 
-/// Sends SIGKILL to each process. Returns those for which this user lacks the permission.
-pub(super) fn kill_all<'a>(processes: &[&'a Process]) -> Vec<&'a Process> {
-    processes
-        .iter()
-        .copied()
-        .filter(|process| kill(process.id, Signal::SIGKILL) == Err(Errno::EPERM))
-        .collect()
+/// Kills a job in rounds, and names once the processes that survive.
+#[derive(Default)]
+pub(super) struct JobKiller {
+    has_named_survivors: bool,
+}
+
+impl JobKiller {
+    /// Sends SIGKILL to each process, and returns the pause until the next round. `overdue` is the time since the first.
+    pub(super) fn kill(&mut self, processes: &[&Process], overdue: Duration) -> Duration {
+        let mut forbidden = Vec::new();
+        for process in processes {
+            if kill(process.id, Signal::SIGKILL) == Err(Errno::EPERM) {
+                forbidden.push(*process);
+            }
+        }
+
+        let survivors = if overdue >= KILL_TIME_MAX { processes } else { &forbidden };
+        if !survivors.is_empty() && !self.has_named_survivors {
+            self.has_named_survivors = true;
+            eprintln!(
+                "warning: cannot stop these processes of the command: {}. oarlock releases nothing until they have ended",
+                names(survivors)
+            );
+        }
+        if self.has_named_survivors { SURVIVOR_CHECK_INTERVAL } else { KILL_CHECK_INTERVAL }
+    }
 }
 
 /// Lists processes for a message, with their ids and names.

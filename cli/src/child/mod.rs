@@ -1,6 +1,7 @@
 //! Runs a command while a session holds something for it. Neither the command nor anything that it started
 //! outlives the hold, whatever happens to this program: a [`keeper`] process makes sure of it.
 
+mod canary;
 mod job;
 mod keeper;
 mod supervision;
@@ -13,6 +14,7 @@ use crate::args::CommandLimits;
 use crate::error::CommandError;
 use crate::stop::{RELOAD_SIGNALS, SignalDiversion, StopSignal};
 use crate::{interrupt, output};
+use job::JobKiller;
 use keeper::{KeeperLimits, KeeperOrder, KeeperReport, NEVER, now};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::signal::Signal;
@@ -28,6 +30,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::process::{Child, ChildStdin, ChildStdout};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 
 /// Default of `--grace`.
@@ -44,9 +47,6 @@ const VALIDITY_INTERVAL_MAX: Duration = Duration::from_millis(500);
 const VALIDITY_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// Smallest change of the hold's end that is worth a message to the keeper.
 const VALIDITY_CHANGE_MIN: Duration = Duration::from_millis(5);
-/// Rounds of SIGKILL for the processes of a keeper that was killed, and the pause between them.
-const KILL_ROUNDS_MAX: u32 = 100;
-const KILL_ROUND_PAUSE: Duration = Duration::from_millis(10);
 /// Time limit for reading the report of a keeper that has ended. Another child may have inherited its socket.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Exit code of a command that was stopped at its time limit, as with `timeout`.
@@ -146,6 +146,15 @@ impl<'a> CommandSpec<'a> {
             max_time: self.limits.max_time.unwrap_or(NEVER).min(NEVER),
         };
 
+        if tree::is_proc_foreign() {
+            eprintln!(
+                "warning: /proc belongs to another PID namespace, so oarlock can stop only the command itself, and not \
+                 its child processes. Mount /proc anew, as unshare --mount-proc does"
+            );
+        }
+        // With SIGCHLD ignored, as some parents leave it, the kernel discards exit codes. The handler outlasts the listener.
+        drop(signal(SignalKind::child()).map_err(failed)?);
+
         // If the keeper is killed, its children pass to this process, which then ends them.
         let _ = tree::adopt_orphans();
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
@@ -188,6 +197,7 @@ impl<'a> CommandSpec<'a> {
             reports: reports.lines(),
             report: None,
             started,
+            killer: JobKiller::default(),
             validity_task: None,
         })
     }
@@ -220,6 +230,7 @@ pub struct RunningCommand {
     report: Option<KeeperReport>,
     /// A time just before the start, by [`tree::since_boot`].
     started: Duration,
+    killer: JobKiller,
     validity_task: Option<JoinHandle<()>>,
     /// Standard input of the command, if it is a pipe.
     pub stdin: Option<ChildStdin>,
@@ -280,22 +291,18 @@ impl RunningCommand {
     }
 
     /// Kills the processes below this one that have started since the command. Older ones are daemons of earlier commands.
-    async fn kill_remains(&self) {
-        for _ in 0..KILL_ROUNDS_MAX {
+    ///
+    /// Returns only when all have ended, so that the caller releases nothing before.
+    async fn kill_remains(&mut self) {
+        let first_round = now();
+        loop {
             let mut branches = tree::ProcessTree::read().branches;
             branches.retain(|branch| branch[0].started.is_none_or(|started| started >= self.started));
             let processes: Vec<_> = branches.iter().flatten().collect();
-            let survivors = job::kill_all(&processes);
-            if survivors.len() == processes.len() {
-                if !survivors.is_empty() {
-                    eprintln!(
-                        "warning: cannot stop these processes of the command: {}",
-                        job::names(&survivors)
-                    );
-                }
+            if processes.is_empty() {
                 return;
             }
-            tokio::time::sleep(KILL_ROUND_PAUSE).await;
+            tokio::time::sleep(self.killer.kill(&processes, now() - first_round)).await;
         }
     }
 

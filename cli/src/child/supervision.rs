@@ -1,7 +1,7 @@
 //! The keeper's decisions: when the job is told to stop, which of its processes still need a signal for that, and when it
 //! is killed. Times are those of [`now`].
 
-use super::job::{self, JobSessions};
+use super::job::{self, JobKiller, JobSessions};
 use super::keeper::{KeeperLimits, KeeperOrder, KeeperReport, NEVER, now};
 use super::tree::{self, Process, ProcessTree};
 use super::witness::{SignalWitness, WitnessedRequest};
@@ -15,12 +15,6 @@ use std::time::Duration;
 
 /// Interval of checks of a job that is ending. Most ends are noticed at once, by SIGCHLD.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Interval of these checks after SIGKILL.
-const KILL_CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// Time after SIGKILL when the remaining processes are named, such as those that wait for a disk.
-const KILL_TIME_MAX: Duration = Duration::from_secs(5);
-/// Interval of checks once they are named.
-const SURVIVOR_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Limits of the pause between two searches for daemons. Within them, it is a quarter of the job's age.
 const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(250);
 const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -82,7 +76,7 @@ pub(super) struct HoldKeeper {
     is_over_time: bool,
     /// True if processes that had outlived the command got a signal.
     has_cut_off: bool,
-    has_named_survivors: bool,
+    killer: JobKiller,
 }
 
 impl HoldKeeper {
@@ -112,7 +106,7 @@ impl HoldKeeper {
             is_disturbed: false,
             is_over_time: false,
             has_cut_off: false,
-            has_named_survivors: false,
+            killer: JobKiller::default(),
         }
     }
 
@@ -215,12 +209,17 @@ impl HoldKeeper {
 
     /// Reads the tree, and finds its daemons unless a signal may have changed it.
     fn read_tree(&mut self) -> ProcessTree {
-        let tree = ProcessTree::read();
+        let mut tree = ProcessTree::read();
         // The questions come after the reading: a signal is pending at the witness before it has killed anything, and a
         // command that was missing from the tree can be reaped.
         self.reap();
         if !self.is_disturbed && !self.witness.is_disturbed() {
             self.sessions.find_daemons(&tree, self.command);
+        }
+
+        // A command that `/proc` does not list must still get its signals.
+        if self.code.is_none() && tree.branches.iter().all(|branch| branch[0].id != self.command) {
+            tree.branches.push(vec![Process::unlisted_child(self.command)]);
         }
         tree
     }
@@ -254,7 +253,10 @@ impl HoldKeeper {
             _ => deadline,
         };
         if now >= kill_at {
-            return ProcessCheck::Again(self.kill(&processes, now - kill_at));
+            // Processes that survive keep the keeper, and so the hold.
+            self.is_disturbed = true;
+            self.has_cut_off |= self.code.is_some();
+            return ProcessCheck::Again(self.killer.kill(&processes, now - kill_at));
         }
         // The command's end may have been reaped in this check, so that no SIGCHLD follows.
         let pause = if had_ended == self.code.is_some() { CHECK_INTERVAL } else { Duration::ZERO };
@@ -302,23 +304,6 @@ impl HoldKeeper {
         if is_last_call {
             self.phase = StopPhase::Delivered;
         }
-    }
-
-    /// Kills the job, and returns the pause until the next check. Processes that survive keep the keeper, and so the hold.
-    fn kill(&mut self, processes: &[&Process], overdue: Duration) -> Duration {
-        self.is_disturbed = true;
-        self.has_cut_off |= self.code.is_some();
-        let forbidden = job::kill_all(processes);
-
-        let survivors = if overdue >= KILL_TIME_MAX { processes } else { &forbidden };
-        if !survivors.is_empty() && !self.has_named_survivors {
-            self.has_named_survivors = true;
-            eprintln!(
-                "warning: cannot stop these processes of the command: {}. oarlock releases nothing until they have ended",
-                job::names(survivors)
-            );
-        }
-        if self.has_named_survivors { SURVIVOR_CHECK_INTERVAL } else { KILL_CHECK_INTERVAL }
     }
 
     /// Reaps children that have ended: orphans, and the command, whose exit code is remembered. Returns whether others

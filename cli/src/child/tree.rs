@@ -7,11 +7,12 @@ use std::fs::File;
 use std::io::Read;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 /// Unit of the times in `/proc`.
 const CLOCK_TICK: Duration = Duration::from_millis(10);
-/// Room for the fields of `/proc/PID/stat` that matter here.
+/// Size of the buffer for the fields of `/proc/PID/stat` that matter here.
 const STAT_BYTES_MAX: usize = 1024;
 
 /// A running process, as `/proc/PID/stat` describes it.
@@ -29,6 +30,19 @@ pub(super) struct Process {
 }
 
 impl Process {
+    /// Describes a child of this process that `/proc` does not list.
+    pub(super) fn unlisted_child(id: Pid) -> Self {
+        Self {
+            id,
+            name: "command".to_owned(),
+            parent: getpid(),
+            group: getpgid(Some(id)).unwrap_or(id),
+            session: getsid(Some(id)).unwrap_or(id),
+            started: None,
+            ignored: 0,
+        }
+    }
+
     pub(super) fn ignores(&self, signal: Signal) -> bool {
         has_bit(self.ignored, signal)
     }
@@ -79,6 +93,19 @@ impl ProcessTree {
     }
 }
 
+/// Returns the children of any process.
+pub(super) fn children_of(parent: Pid) -> Vec<Pid> {
+    all_processes().iter().filter(|process| process.parent == parent).map(|process| process.id).collect()
+}
+
+/// Returns whether `/proc` belongs to another PID namespace, so that its ids mean other processes here.
+pub(super) fn is_proc_foreign() -> bool {
+    static IS_FOREIGN: LazyLock<bool> = LazyLock::new(|| {
+        std::fs::read_link("/proc/self").is_ok_and(|own| own.as_os_str() != getpid().to_string().as_str())
+    });
+    *IS_FOREIGN
+}
+
 /// Makes orphans below this process its children, so that they stay in the tree. Only Linux can do that.
 pub(super) fn adopt_orphans() -> nix::Result<()> {
     #[cfg(target_os = "linux")]
@@ -118,6 +145,9 @@ pub(super) fn pending_signals(process: Pid) -> SigSet {
 }
 
 fn status(process: Pid) -> String {
+    if is_proc_foreign() {
+        return String::new();
+    }
     // Names of processes are bytes, not always UTF-8.
     let mut status = Vec::with_capacity(4096);
     let _ = File::open(format!("/proc/{process}/status")).and_then(|mut file| file.read_to_end(&mut status));
@@ -137,6 +167,9 @@ fn has_bit(mask: u64, signal: Signal) -> bool {
 }
 
 fn all_processes() -> Vec<Process> {
+    if is_proc_foreign() {
+        return Vec::new();
+    }
     let Ok(entries) = std::fs::read_dir("/proc") else { return listed_by_ps().unwrap_or_default() };
     let read = |entry: std::fs::DirEntry| {
         let id = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?);

@@ -3,7 +3,9 @@
 //! A signal does not say whether it was sent to one process or to many. So the witness, a process that does nothing else,
 //! stays in the command's process group with its signals blocked. A signal that is pending there was sent to the whole
 //! group. If it is pending at the keeper, too, which has left the group, it was sent to all processes, as systemd does.
+//! The [`canary`](super::canary) rules out that it was sent only to Oarlock's processes.
 
+use super::canary::SignalCanary;
 use super::tree;
 use crate::stop::{ENDING_SIGNALS, is_ignored};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, raise};
@@ -61,6 +63,11 @@ impl WitnessProcess {
         #[cfg(target_os = "linux")]
         nix::sys::prctl::set_name(PROCESS_NAME)?;
 
+        let mut canary = SignalCanary::start();
+        if let Some(canary) = &canary {
+            canary.catch_up(tree::pending_signals(getpid()));
+        }
+
         let mut number = [0];
         while self.handled.read(&mut number)? == 1 {
             let signal = Signal::try_from(i32::from(number[0]))?;
@@ -68,7 +75,9 @@ impl WitnessProcess {
             if tree::pending_signals(getpid()).contains(signal) {
                 SigSet::from(signal).wait()?;
             }
+            canary = canary.and_then(|old| replace_canary(&old, signal));
         }
+        drop(canary);
 
         if let WaitStatus::Exited(_, code) = waitpid(self.keeper, None)? {
             return Ok(u8::try_from(code).unwrap_or(1));
@@ -76,6 +85,16 @@ impl WitnessProcess {
         raise(Signal::SIGKILL)?;
         Ok(1)
     }
+}
+
+/// Starts a canary that has the pending signals of another one, except `handled`. A `cat` cannot be told to forget a signal.
+fn replace_canary(old: &SignalCanary, handled: Signal) -> Option<SignalCanary> {
+    // The new one starts first, so that no signal falls between the two.
+    let new = SignalCanary::start()?;
+    let mut pending = old.pending_signals();
+    pending.remove(handled);
+    new.catch_up(pending);
+    Some(new)
 }
 
 /// A request to stop that others have sent to the command's process group.
@@ -130,18 +149,39 @@ impl SignalWitness {
         deadly.any(|signal| pending.contains(*signal)) || getppid() != self.process
     }
 
+    /// Returns the signals that the command's group has got, and that were not taken.
+    fn signals_of_group(&self) -> SigSet {
+        let witnessed = tree::pending_signals(self.process);
+        // The search for the canary reads all processes, so the usual end of a job must not need it.
+        if witnessed.iter().next().is_none() {
+            return witnessed;
+        }
+
+        let keeper = getpid();
+        let canaries = tree::children_of(self.process).into_iter().filter(|child| *child != keeper);
+        let confirmations: Vec<SigSet> = canaries.map(tree::pending_signals).collect();
+        if confirmations.is_empty() {
+            // A signal for both helpers may have missed the command. A second request does less harm than none.
+            let doubtful = tree::pending_signals(keeper);
+            return witnessed.iter().filter(|signal| !doubtful.contains(*signal)).collect();
+        }
+        witnessed.iter().filter(|signal| confirmations.iter().any(|set| set.contains(*signal))).collect()
+    }
+
     /// Returns whether the group has got a signal since the last [`take`](Self::take).
     pub(super) fn has_seen(&self, signal: Signal) -> bool {
-        tree::pending_signals(self.process).contains(signal)
+        self.signals_of_group().contains(signal)
     }
 
     /// Like [`has_seen`](Self::has_seen), and makes the witness forget the signal.
     pub(super) fn take(&mut self, signal: Signal) -> bool {
         let is_seen = self.has_seen(signal);
         if is_seen {
+            self.taken.add(signal);
+        }
+        if tree::pending_signals(self.process).contains(signal) {
             let _ = self.handled.write_all(&[signal as u8]);
             self.missed.remove(signal);
-            self.taken.add(signal);
         }
         is_seen
     }
@@ -149,7 +189,7 @@ impl SignalWitness {
     /// Returns the request to stop that the command's group has got, if any. `fatal` is the signal of which the command has
     /// died: that one was no request to reload.
     pub(super) fn stop_request(&self, fatal: Option<Signal>) -> Option<WitnessedRequest> {
-        let mut pending = tree::pending_signals(self.process);
+        let mut pending = self.signals_of_group();
         pending.extend(fatal.filter(|signal| self.taken.contains(*signal)));
         let is_seen = |signal: &Signal| pending.contains(*signal) && !self.missed.contains(*signal);
         let signal = STOP_REQUESTS.into_iter().find(is_seen)?;

@@ -1,0 +1,29 @@
+"""Cases that do not combine with the lists: unusual parents of a wrapper, and signals that reach only its helpers."""
+
+import os
+import signal
+
+from wrapper_cases import FOREIGN_PROC, IGNORED_SIGCHLD, SIGNALLED_HELPERS, WrapperCase
+from wrapper_rules import JobRun, require
+from wrapper_terminal import UserTerminal
+
+PARENTS = {
+    IGNORED_SIGCHLD: "env --ignore-signal=CHLD",
+    FOREIGN_PROC: "unshare --pid --fork",
+    SIGNALLED_HELPERS: "",
+}
+
+
+def check_surroundings(terminal: UserTerminal, case: WrapperCase) -> None:
+    """Checks that SIGTERM to the wrapper stops the job in order, and that the script sees the job's exit code."""
+    run = JobRun(terminal, case, f"{PARENTS[case.event]} oarlock lock {terminal.name} --timeout 1m --ttl 2m -- ./job")
+    helpers = [pid for pid in run.processes() if os.readlink(f"/proc/{pid}/exe").endswith("/oarlock")]
+    wrapper = helpers.pop(0)
+
+    if case.event == SIGNALLED_HELPERS:
+        os.kill(helpers[0], signal.SIGTERM)
+    os.kill(wrapper, signal.SIGTERM)
+
+    status = terminal.status()
+    require(run.notes()[1:] == ["SIGTERM", "cleaned"], 2, "the job was not stopped in order")
+    require(status == 128 + signal.SIGTERM, 3, f"the script saw {status}")
