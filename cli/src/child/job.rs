@@ -3,7 +3,7 @@
 //! Each process belongs to it, except daemons: orphans that have a session of their own. But a signal that kills `su` or
 //! `setsid -w` makes such an orphan of the job itself. So only the orphans that were found before any signal are daemons.
 
-use super::tree::{Process, ProcessTree};
+use super::tree::{ListedProcess, ProcessTree};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -39,14 +39,15 @@ impl JobSessions {
         in_use.extend(attached.into_iter().flatten().map(|process| process.session));
 
         // An orphan that does not lead its session is a daemon that has forked twice, or was left behind under `su`.
-        let is_detached = |orphan: &&Process| orphan.id == orphan.session || !orphan.has_streams_of_job();
+        let is_detached =
+            |orphan: &&ListedProcess| orphan.id == orphan.session || !orphan.has_streams_of_job();
         let candidates = orphans.into_iter().map(|branch| &branch[0]);
         let candidates = candidates.filter(|orphan| !in_use.contains(&orphan.session));
         self.daemons = candidates.filter(is_detached).map(|orphan| orphan.session).collect();
     }
 
     /// Returns the branches of a tree without the daemons.
-    pub(super) fn branches_of_job(&self, tree: ProcessTree) -> Vec<Vec<Process>> {
+    pub(super) fn branches_of_job(&self, tree: ProcessTree) -> Vec<Vec<ListedProcess>> {
         let mut branches = tree.branches;
         for branch in &mut branches {
             if self.daemons.contains(&branch[0].session) {
@@ -59,13 +60,13 @@ impl JobSessions {
 }
 
 /// Sends SIGTERM once to each process, and wakes those that are suspended, so that they get it.
-pub(super) fn terminate(processes: &[&Process]) {
+pub(super) fn terminate(processes: &[&ListedProcess]) {
     // A relay ends with its child. It gets the signal only to pass it to a child of another user.
-    let has_reachable_child = |relay: &Process| {
+    let has_reachable_child = |relay: &ListedProcess| {
         processes.iter().any(|child| child.parent == relay.id && kill(child.id, None).is_ok())
     };
     let is_spared =
-        |process: &Process| SIGNAL_RELAYS.contains(&&*process.name) && has_reachable_child(process);
+        |process: &ListedProcess| SIGNAL_RELAYS.contains(&&*process.name) && has_reachable_child(process);
     let receivers: Vec<_> = processes.iter().filter(|process| !is_spared(process)).collect();
 
     for process in receivers {
@@ -75,7 +76,7 @@ pub(super) fn terminate(processes: &[&Process]) {
 }
 
 /// Continues the processes that are suspended. Children come first, because `su` suspends itself again for its child.
-pub(super) fn wake(processes: &[&Process]) {
+pub(super) fn wake(processes: &[&ListedProcess]) {
     for process in processes.iter().rev() {
         let _ = kill(process.id, Signal::SIGCONT);
     }
@@ -89,7 +90,7 @@ pub(super) struct JobKiller {
 
 impl JobKiller {
     /// Sends SIGKILL to each process, and returns the pause until the next round. `overdue` is the time since the first.
-    pub(super) fn kill(&mut self, processes: &[&Process], overdue: Duration) -> Duration {
+    pub(super) fn kill(&mut self, processes: &[&ListedProcess], overdue: Duration) -> Duration {
         let mut forbidden = Vec::new();
         for process in processes {
             if kill(process.id, Signal::SIGKILL) == Err(Errno::EPERM) {
@@ -110,8 +111,8 @@ impl JobKiller {
 }
 
 /// Lists processes for a message, with their ids and names.
-pub(super) fn names(processes: &[&Process]) -> String {
-    let name = |process: &&Process| {
+pub(super) fn names(processes: &[&ListedProcess]) -> String {
+    let name = |process: &&ListedProcess| {
         format!("{} {}", process.id, crate::output::escaped_line(process.name.as_bytes()))
     };
     processes.iter().map(name).collect::<Vec<_>>().join(", ")

@@ -3,7 +3,7 @@
 
 use super::job::{self, JobKiller, JobSessions};
 use super::keeper::{KeeperLimits, KeeperOrder, KeeperReport, NEVER, now};
-use super::tree::{self, Process, ProcessTree};
+use super::tree::{self, ListedProcess, ProcessTree};
 use super::witness::{SignalWitness, WitnessedRequest};
 use super::{SIGNAL_CODE_BASE, TIME_LIMIT_CODE, signal_of};
 use crate::stop::{RELOAD_SIGNALS, SAME_REQUEST};
@@ -219,7 +219,7 @@ impl HoldKeeper {
 
         // A command that `/proc` does not list must still get its signals.
         if self.code.is_none() && tree.branches.iter().all(|branch| branch[0].id != self.command) {
-            tree.branches.push(vec![Process::unlisted_child(self.command)]);
+            tree.branches.push(vec![ListedProcess::unlisted_child(self.command)]);
         }
         tree
     }
@@ -233,7 +233,7 @@ impl HoldKeeper {
         if had_ended && branches.is_empty() {
             return self.done();
         }
-        let processes: Vec<&Process> = branches.iter().flatten().collect();
+        let processes: Vec<&ListedProcess> = branches.iter().flatten().collect();
 
         if matches!(self.phase, StopPhase::Running) && self.leftovers_until.is_some_and(|until| now >= until)
         {
@@ -264,8 +264,8 @@ impl HoldKeeper {
     }
 
     /// Sends SIGTERM to the processes that need it now.
-    fn deliver_request(&mut self, now: Duration, branches: &[Vec<Process>]) {
-        let processes: Vec<&Process> = branches.iter().flatten().collect();
+    fn deliver_request(&mut self, now: Duration, branches: &[Vec<ListedProcess>]) {
+        let processes: Vec<&ListedProcess> = branches.iter().flatten().collect();
         if let StopPhase::Due { grace, .. } = self.phase {
             self.is_disturbed = true;
             self.has_cut_off |= self.code.is_some();
@@ -286,15 +286,15 @@ impl HoldKeeper {
             }
         }
         let is_last_call = now >= until || self.kill_at.is_some();
-        let is_aware = |process: &Process| {
+        let is_aware = |process: &ListedProcess| {
             let is_in_doubt = now >= until && request.is_ambiguous();
             self.told.contains(&process.id) || (request.has_reached(process) && !is_in_doubt)
         };
         // A command that ignores the signal may have begun to do so in order to clean up.
         let has_no_caretaker =
-            |root: &Process| !is_aware(root) && !(root.id == self.command && request.was_sent_to(root));
+            |root: &ListedProcess| !is_aware(root) && !(root.id == self.command && request.was_sent_to(root));
         let due = branches.iter().filter(|branch| is_last_call || has_no_caretaker(&branch[0]));
-        let unaware: Vec<&Process> = due.flatten().filter(|process| !is_aware(process)).collect();
+        let unaware: Vec<&ListedProcess> = due.flatten().filter(|process| !is_aware(process)).collect();
 
         if !unaware.is_empty() {
             job::terminate(&unaware);

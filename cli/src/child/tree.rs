@@ -17,7 +17,7 @@ const STAT_BYTES_MAX: usize = 1024;
 
 /// A running process, as `/proc/PID/stat` describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Process {
+pub(super) struct ListedProcess {
     pub id: Pid,
     pub name: String,
     pub parent: Pid,
@@ -29,7 +29,7 @@ pub(super) struct Process {
     ignored: u64,
 }
 
-impl Process {
+impl ListedProcess {
     /// Describes a child of this process that `/proc` does not list.
     pub(super) fn unlisted_child(id: Pid) -> Self {
         Self {
@@ -62,7 +62,7 @@ impl Process {
 /// The processes below this one, at one moment.
 pub(super) struct ProcessTree {
     /// A list for each child of this process: the child and its descendants, parents before their children.
-    pub branches: Vec<Vec<Process>>,
+    pub branches: Vec<Vec<ListedProcess>>,
     /// Number of all processes of this machine, on which the cost of reading the tree depends.
     pub scanned: usize,
 }
@@ -72,9 +72,9 @@ impl ProcessTree {
         Self::below(getpid(), all_processes())
     }
 
-    fn below(top: Pid, all: Vec<Process>) -> Self {
+    fn below(top: Pid, all: Vec<ListedProcess>) -> Self {
         let scanned = all.len();
-        let mut children = BTreeMap::<Pid, Vec<Process>>::new();
+        let mut children = BTreeMap::<Pid, Vec<ListedProcess>>::new();
         for process in all {
             children.entry(process.parent).or_default().push(process);
         }
@@ -125,7 +125,7 @@ pub(super) fn has_adopted_orphans() -> bool {
     false
 }
 
-/// Returns the current time in the terms of [`Process::started`], rounded down.
+/// Returns the current time in the terms of [`ListedProcess::started`], rounded down.
 pub(super) fn since_boot() -> Duration {
     #[cfg(target_os = "linux")]
     let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).map(Duration::from);
@@ -166,7 +166,7 @@ fn has_bit(mask: u64, signal: Signal) -> bool {
     mask >> (signal as i32 - 1) & 1 == 1
 }
 
-fn all_processes() -> Vec<Process> {
+fn all_processes() -> Vec<ListedProcess> {
     if is_proc_foreign() {
         return Vec::new();
     }
@@ -181,7 +181,7 @@ fn all_processes() -> Vec<Process> {
 }
 
 /// Lists the processes on a system without `/proc`, such as macOS.
-fn listed_by_ps() -> Option<Vec<Process>> {
+fn listed_by_ps() -> Option<Vec<ListedProcess>> {
     let mut ps = Command::new("ps");
     ps.args(["-A", "-o", "pid=", "-o", "ppid=", "-o", "stat=", "-o", "ucomm="]).stdout(Stdio::piped());
     let listed = ps.spawn().ok()?.wait_with_output().ok()?.stdout;
@@ -197,14 +197,14 @@ fn listed_by_ps() -> Option<Vec<Process>> {
         let name = fields.next()?.to_owned();
         let group = getpgid(Some(id)).ok()?;
         let session = getsid(Some(id)).ok()?;
-        Some(Process { id, name, parent, group, session, started: None, ignored: 0 })
+        Some(ListedProcess { id, name, parent, group, session, started: None, ignored: 0 })
     };
     Some(String::from_utf8_lossy(&listed).lines().filter_map(read).collect())
 }
 
 /// Parses `ID (NAME) STATE PARENT GROUP SESSION …`, where the name may contain spaces and brackets. `None` for a
 /// process that has ended.
-fn parse(id: Pid, stat: &str) -> Option<Process> {
+fn parse(id: Pid, stat: &str) -> Option<ListedProcess> {
     let (start, rest) = stat.rsplit_once(") ")?;
     let fields: Vec<&str> = rest.split(' ').collect();
     // The numbers are those of proc(5).
@@ -215,7 +215,7 @@ fn parse(id: Pid, stat: &str) -> Option<Process> {
     if matches!(fields[0], "Z" | "X") && field(20)? <= 1 {
         return None;
     }
-    Some(Process {
+    Some(ListedProcess {
         id,
         name: start.split_once('(')?.1.to_owned(),
         parent: process(4)?,
@@ -230,7 +230,7 @@ fn parse(id: Pid, stat: &str) -> Option<Process> {
 mod tests {
     use super::*;
 
-    fn process(id: i32, parent: i32, state: &str) -> Option<Process> {
+    fn process(id: i32, parent: i32, state: &str) -> Option<ListedProcess> {
         let zeros = "0 ".repeat(13);
         let stat = format!("{id} (a) R (b) {state} {parent} 7 2 {zeros}1 0 150 0 0 0 0 0 0 0 0 0 0 2 0");
         parse(Pid::from_raw(id), &stat)
@@ -246,8 +246,8 @@ mod tests {
 
     #[test]
     fn ps_describes_a_process_as_proc_does() {
-        let own = |all: Vec<Process>| all.into_iter().find(|one| one.id == getpid()).expect("it runs");
-        let expected = Process { started: None, ignored: 0, ..own(all_processes()) };
+        let own = |all: Vec<ListedProcess>| all.into_iter().find(|one| one.id == getpid()).expect("it runs");
+        let expected = ListedProcess { started: None, ignored: 0, ..own(all_processes()) };
         assert_eq!(own(listed_by_ps().expect("there is a ps")), expected);
     }
 
@@ -264,7 +264,7 @@ mod tests {
     fn each_child_has_its_descendants_behind_it() {
         let all = [(1, 0), (3, 6), (5, 1), (6, 5), (8, 5), (10, 1)];
         let all = all.into_iter().filter_map(|(id, parent)| process(id, parent, "S")).collect();
-        let ids = |branch: &Vec<Process>| Vec::from_iter(branch.iter().map(|one| one.id.as_raw()));
+        let ids = |branch: &Vec<ListedProcess>| Vec::from_iter(branch.iter().map(|one| one.id.as_raw()));
         let tree = ProcessTree::below(Pid::from_raw(5), all);
         assert_eq!(Vec::from_iter(tree.branches.iter().map(ids)), [vec![6, 3], vec![8]]);
     }

@@ -107,7 +107,7 @@ pub(super) struct WitnessedRequest {
 
 impl WitnessedRequest {
     /// Returns whether the signal was sent to a process.
-    pub(super) fn was_sent_to(&self, process: &tree::Process) -> bool {
+    pub(super) fn was_sent_to(&self, process: &tree::ListedProcess) -> bool {
         self.group.is_none_or(|group| group == process.group)
     }
 
@@ -117,7 +117,7 @@ impl WitnessedRequest {
     }
 
     /// Returns whether a process needs no SIGTERM. Shells make their background jobs ignore SIGINT, and `nohup` SIGHUP.
-    pub(super) fn has_reached(&self, process: &tree::Process) -> bool {
+    pub(super) fn has_reached(&self, process: &tree::ListedProcess) -> bool {
         self.was_sent_to(process) && (self.signal == Signal::SIGTERM || !process.ignores(self.signal))
     }
 }

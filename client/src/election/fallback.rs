@@ -19,6 +19,8 @@ impl ObservationTask {
         };
         let leader = object.and_then(|object| leader_of(&object, &name));
         self.see(leader.map_or(Observed::Vacant, Observed::Leader)).await?;
+
+        // The watch begins right after the revision of the read, so it misses no change of leader.
         let create = v1::WatchCreate {
             watch_id: 1,
             start_revision: revision + 1,

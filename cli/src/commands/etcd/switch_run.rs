@@ -1,4 +1,4 @@
-//! One attempt to switch, from the checks to the seal, and its undoing after an error.
+//! Runs a switch from the checks to the seal, and undoes it after an error.
 
 use super::advice::{advise_repeating, command, ways_on, with_advice};
 use super::connection::ApiCallError;

@@ -161,7 +161,8 @@ impl MemberTask {
         let until = session.valid_until();
         let has_news = !pending.is_empty();
         let takes_commands = self.leaving.is_none() || !channels.commands.is_closed();
-        let deadline = self.leaving.as_ref().filter(|_| !has_left).and_then(|leaving| leaving.deadline);
+        let deadline =
+            if has_left { None } else { self.leaving.as_ref().and_then(|leaving| leaving.deadline) };
         let may_depart = !self.is_shutting_down && !self.is_opening && !has_left && self.started.is_none();
         tokio::select! {
             biased;

@@ -38,7 +38,7 @@ const SYSTEM_ERRORS: RangeInclusive<u32> = 1..=255;
 pub(super) enum KerberosFailure {
     /// The token is wrong, and would be at every member.
     Token(String),
-    /// This member cannot check tokens now, for example because its disk is full.
+    /// The member cannot check tokens now, for example because its disk is full.
     Member(String),
 }
 

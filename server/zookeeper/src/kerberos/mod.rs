@@ -94,7 +94,7 @@ impl KerberosAcceptor {
     /// Checks the next token of a client.
     ///
     /// # Errors
-    /// This member cannot check the token now, or the cluster cannot tell whether the login is replayed.
+    /// Fails if this member cannot check the token now, or the cluster cannot tell whether the login is replayed.
     pub(crate) async fn step(
         self: Arc<Self>,
         handle: &Handle,

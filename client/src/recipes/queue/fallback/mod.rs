@@ -65,10 +65,11 @@ impl KeyWorker {
     async fn claim_now(&mut self) -> Result<std::result::Result<Claim, NothingFree>> {
         loop {
             let found = self.search().await?;
-            let (revision, next_due, is_whole) = (found.revision, found.next_due, found.is_whole);
+            let nothing = NothingFree { revision: found.revision, next_due: found.next_due };
+            let is_whole = found.is_whole;
             match self.claim_one(found).await? {
                 Some(claim) => return Ok(Ok(claim)),
-                None if is_whole => return Ok(Err(NothingFree { revision, next_due })),
+                None if is_whole => return Ok(Err(nothing)),
                 None => {} // Other workers were faster, and there are more items.
             }
         }

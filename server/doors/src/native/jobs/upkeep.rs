@@ -103,7 +103,7 @@ pub(super) async fn remove_expired(door: &NativeDoor, run: &RequestedRun, now_ms
             } else {
                 door.write_txn(unconditional(removals), &no_options()).await?;
             }
-            let last = page.records.last().filter(|_| page.more);
+            let last = if page.more { page.records.last() } else { None };
             let Some(rest) = last.and_then(|last| query.range.after(last.key.clone(), false)) else { break };
             query.range = rest;
         }

@@ -140,7 +140,7 @@ impl ClaimCall {
             if let Some(claim) = own {
                 return Ok(self.queue.id(QueuePart::Claims, &claim.key).map(str::to_owned));
             }
-            let last = page.records.last().filter(|_| page.more);
+            let last = if page.more { page.records.last() } else { None };
             let Some(rest) = last.and_then(|last| query.range.after(last.key.clone(), false)) else {
                 return Ok(None);
             };

@@ -48,7 +48,9 @@ impl QueueSearch {
         let has_all_due = search.add_delayed(queue, &delayed, now_ms);
 
         let mut end = search.add_section(queue, &[items, claims, pauses], now_ms);
-        while let Some(after) = end.as_ref().filter(|_| search.free.len() < enough) {
+        while search.free.len() < enough
+            && let Some(after) = &end
+        {
             let pages = door.read_pages(section(queue, after), Consistency::Serializable).await?;
             end = search.add_section(queue, &pages, now_ms);
         }
@@ -105,7 +107,7 @@ impl QueueSearch {
                 });
             }
         }
-        end.filter(|_| items.more).map(<[u8]>::to_vec)
+        if items.more { end.map(<[u8]>::to_vec) } else { None }
     }
 }
 
