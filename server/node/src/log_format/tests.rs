@@ -235,7 +235,7 @@ fn unknown_values_are_refused() {
     }
     let policy = Some(pb::PoolPolicy { spread: 3, ..pb::PoolPolicy::default() });
     let pools = [
-        pb::Pool { kind: 19, ..pb::Pool::default() },
+        pb::Pool { kind: 20, ..pb::Pool::default() },
         pb::Pool { kind: 2, policy, ..pb::Pool::default() },
         pb::Pool { kind: 11, state: 3, ..pb::Pool::default() },
         pb::Pool { kind: 17, steps: vec![pb::PoolStep::default()], ..pb::Pool::default() },

@@ -69,6 +69,8 @@ fn large_reads_without_room_hold_up_no_others_and_end() {
 #[test]
 fn cancelled_requests_are_not_executed() {
     let mut cluster = with_keys(|options| options.room = Arc::new(FixedRoom));
+    // ZooKeeper's writes need a release level that a new cluster reaches only after a moment.
+    cluster.run_ms(2_000);
     let revision = cluster.revision(1);
     let op = TreeOp::Multi(vec![TreeOp::Delete { path: "/gone".into(), version: ANY_VERSION }; 100]);
     let multi = Command::ZooKeeper(ZooKeeperOp::Write { identities: Identities::default(), op });
