@@ -15,6 +15,11 @@ const LIMIT_DEFAULT: Duration = Duration::from_secs(25);
 /// Message of the error for new work during a shutdown.
 const SHUTTING_DOWN: &str = "the client is shutting down, and begins no new work";
 
+tokio::task_local! {
+    /// Marks the program's function for a term, an item, a run or a shard.
+    static RUNNING_WORK: ();
+}
+
 impl Client {
     /// Shuts the client down within 25 s; see [`shutdown_within`](Self::shutdown_within).
     ///
@@ -27,6 +32,8 @@ impl Client {
     /// Shuts the client and all its copies down, so that no work is done twice. Call this at SIGTERM.
     ///
     /// 1. Requests for locks, leads, items and runs fail with [`Error::is_shutdown`], also those that wait already.
+    ///    The function of a [`lead`](Self::lead), a [`once`](Self::once), a queue's consumer or a pool's handler still
+    ///    gets locks, but tasks that it spawns do not.
     /// 2. Registrations become `draining`, members [depart](crate::pool::MemberHandle::depart) from their pools, and
     ///    [`stopping`](Self::stopping) completes.
     /// 3. The client waits until the program has released those, and its shards. Reads and writes still succeed. It does
@@ -92,6 +99,24 @@ impl Error {
     }
 }
 
+/// Runs a function of the program for which a shutdown waits, so that it gets the locks that it needs to finish.
+pub(crate) fn as_running_work<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    RUNNING_WORK.scope((), work)
+}
+
+/// The work that a request serves. A shutdown refuses only new work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ServedWork {
+    New,
+    Running,
+}
+
+impl ServedWork {
+    pub(crate) fn of_caller() -> Self {
+        RUNNING_WORK.try_with(|()| Self::Running).unwrap_or(Self::New)
+    }
+}
+
 /// Progress of a client's shutdown. It never goes back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ClientPhase {
@@ -125,10 +150,14 @@ impl Drop for WorkPermit {
 impl ClientLifecycle {
     /// Admits new work, unless a shutdown has begun.
     pub(crate) fn begin_work(self: &Arc<Self>) -> Result<WorkPermit> {
+        self.permit_for(ServedWork::New)
+    }
+
+    pub(crate) fn permit_for(self: &Arc<Self>, work: ServedWork) -> Result<WorkPermit> {
         // Counting comes first. A shutdown that begins after the check then sees this work.
         self.running.send_modify(|running| *running += 1);
         let permit = WorkPermit(self.clone());
-        if self.is_stopping() { Err(Error::shutdown()) } else { Ok(permit) }
+        if work == ServedWork::New && self.is_stopping() { Err(Error::shutdown()) } else { Ok(permit) }
     }
 
     /// Adds a session to those that a shutdown ends.
@@ -168,10 +197,21 @@ impl ClientLifecycle {
     }
 
     /// Waits for new work, but not beyond the start of a shutdown.
-    pub(crate) async fn unless_stopping<T>(&self, wait: impl Future<Output = Result<T>>) -> Result<T> {
+    pub(crate) fn unless_stopping<T>(
+        &self,
+        wait: impl Future<Output = Result<T>>,
+    ) -> impl Future<Output = Result<T>> {
+        self.wait_for(ServedWork::New, wait)
+    }
+
+    pub(crate) async fn wait_for<T>(
+        &self,
+        work: ServedWork,
+        wait: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
         tokio::select! {
             biased;
-            _ = self.stopping() => Err(Error::shutdown()),
+            _ = self.stopping(), if work == ServedWork::New => Err(Error::shutdown()),
             outcome = wait => outcome,
         }
     }

@@ -32,7 +32,10 @@ type QueueItem struct {
 
 var _ Hold = (*QueueItem)(nil)
 
-// Complete removes the item, and executes the operations in the same transaction. So they happen exactly once.
+// Complete removes the item, and executes the operations in the same transaction. So they happen exactly once. They cannot
+// put an item into the same queue.
+//
+// After [ErrNotProposed] or [ErrUnknown], call Complete again: the claim outlasts an outage, and Release would have the work done twice.
 func (i *QueueItem) Complete(ctx context.Context, ops ...Op) error {
 	request := i.claim.finishRequest()
 	request.How = &pb.FinishItemRequest_Complete_{Complete: &pb.FinishItemRequest_Complete{Ops: Txn{Then: ops}.encode().GetThen()}}

@@ -13,7 +13,8 @@ const ShutdownTimeout = 25 * time.Second
 // errShuttingDown is the cause with which Shutdown ends a wait for new work.
 var errShuttingDown = errors.New("oarlock: the client is shutting down")
 
-// Shutdown closes the client gracefully, within the time of the context. Give that [ShutdownTimeout] or another limit.
+// Shutdown closes the client gracefully, within the time of the context. Give that [ShutdownTimeout] or another limit:
+// without one, an outage can keep Shutdown waiting for as long as it lasts.
 //
 //  1. It ends [Client.Ready], and sets all registrations to draining. Calls that ask or wait for a lock, a lead, an item or a run fail
 //     with [ErrClosed]. Only running work can still get a lock, with a context that is derived from its hold's.

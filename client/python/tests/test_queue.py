@@ -7,6 +7,7 @@ from typing import Any
 from unittest import mock
 
 import oarlock
+from oarlock._queue_claims import ItemRequest
 from oarlock._session import Session
 
 from .support import TIMEOUT, ClientTest, expire_session, run_oarlock
@@ -121,6 +122,33 @@ class QueueTest(ClientTest):
 
         with mock.patch.object(Session, "write", lose_first_response), self.queue.claim() as item:
             self.assertEqual((len(lost), item.attempt), (1, 1))
+
+    def test_block_completes_its_item_after_an_outage(self) -> None:
+        complete = ItemRequest.complete
+        errors: list[oarlock.Error] = []
+
+        def complete_after_errors(*arguments: Any) -> None:
+            if errors:
+                raise errors.pop()
+            complete(*arguments)
+
+        async def work() -> None:
+            client = oarlock.aio.Client(self.endpoint(), timeout=TIMEOUT, session_timeout=TIMEOUT)
+            async with client, client.queue(self.name).claim():
+                errors.append(oarlock.NotProposed("no member answers"))
+
+        for payload in ("blocking", "asyncio", "limited"):
+            self.queue.put(payload)
+        with mock.patch.object(ItemRequest, "complete", complete_after_errors), self.assertLogs("oarlock"):
+            with self.queue.claim():
+                errors.append(oarlock.Unknown("the response is lost"))
+            asyncio.run(work())
+
+            limited = self.queue.try_claim()
+            assert limited
+            with self.assertRaises(oarlock.NotProposed), limited:
+                errors.append(oarlock.NotProposed("no member answers"))
+        self.assertEqual(self.queue.claim().text, "limited")
 
     def test_cancelled_task_releases_its_item(self) -> None:
         async def main() -> None:

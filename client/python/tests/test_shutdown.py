@@ -50,6 +50,24 @@ class ShutdownTest(ClientTest):
         run_with_packages(patch + WORKER.replace("SEND", send), self.endpoint(), self.name)
         self.assert_one_item_is_done()
 
+    def test_item_that_gives_up_at_shutdown_keeps_its_attempt(self) -> None:
+        self.client.queue(self.name).put("")
+        worker = self.new_client()
+        with self.assertRaises(InterruptedError), worker, worker.queue(self.name, attempts=1).claim():
+            worker.shutdown()
+            raise InterruptedError
+
+        async def give_up() -> None:
+            client = oarlock.aio.Client(self.endpoint(), timeout=TIMEOUT, session_timeout=TIMEOUT)
+            async with client, client.queue(self.name, attempts=1).claim():
+                await client.shutdown()
+                raise InterruptedError
+
+        self.assertEqual(self.client.queue(self.name).stats(), oarlock.QueueStats(1, 0, 0, 0))
+        self.assertRaises(InterruptedError, asyncio.run, give_up())
+        self.assertEqual(self.client.queue(self.name).stats(), oarlock.QueueStats(1, 0, 0, 0))
+        self.assertEqual(self.client.queue(self.name).claim().attempt, 1)
+
     def test_registration_drains_and_shard_moves_before_the_session_ends(self) -> None:
         service = self.name.split(".")[-2].lower()
         shards: queue.SimpleQueue[oarlock.Shard] = queue.SimpleQueue()

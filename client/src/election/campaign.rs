@@ -6,6 +6,7 @@ use crate::error::{Error, Result};
 use crate::lock::{Busy, Claim, ClaimRequest, Hold, Waiting};
 use crate::milliseconds::whole_ms;
 use crate::session::Session;
+use crate::shutdown::ServedWork;
 use crate::types::Token;
 use bytes::Bytes;
 use futures::Stream;
@@ -95,7 +96,7 @@ impl Campaign {
     /// # Errors
     /// [`Error::Rejected`] with its [`refusal`](Error::refusal) for an invalid request.
     pub async fn stand(self) -> Result<Candidate> {
-        let waiting = Waiting::begin(&self.session, self.request).await?;
+        let waiting = Waiting::begin(&self.session, self.request, ServedWork::New).await?;
         Ok(Candidate { waiting })
     }
 

@@ -7,6 +7,7 @@ use super::waiting::Waiting;
 use crate::error::{Error, Result};
 use crate::milliseconds::{TIME_LIMIT_MAX, whole_ms};
 use crate::session::Session;
+use crate::shutdown::ServedWork;
 use crate::types::Token;
 use bytes::Bytes;
 use oarlock_proto::v1::{self, hold_mode::Mode, object_kind::Kind, object_refusal::Reason};
@@ -197,7 +198,7 @@ impl Lock {
         let mut request = self.request.clone();
         request.acquire.wait = wait;
         let session = self.session.clone();
-        async move { Waiting::begin(&session, request).await }
+        async move { Waiting::begin(&session, request, ServedWork::of_caller()).await }
     }
 
     /// Returns the holders of a lock; empty if they cannot be read.

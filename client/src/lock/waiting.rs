@@ -6,6 +6,7 @@ use super::claim_task::{ClaimHandle, ClaimRequest};
 use super::hold::Hold;
 use crate::error::{Error, Result};
 use crate::session::Session;
+use crate::shutdown::ServedWork;
 use futures::{Stream, StreamExt};
 use oarlock_proto::v1::{self, object_op::Op, object_refusal::Reason};
 use std::time::Duration;
@@ -23,17 +24,18 @@ pub struct Waiting {
     earlier_grants: u64,
     /// Time at which the claim began to wait.
     since: Instant,
+    serves: ServedWork,
 }
 
 impl Waiting {
     /// Sends a new claim, and waits for the server's response.
-    pub(crate) async fn begin(session: &Session, request: ClaimRequest) -> Result<Self> {
+    pub(crate) async fn begin(session: &Session, request: ClaimRequest, serves: ServedWork) -> Result<Self> {
         // The block keeps a client that shuts down from sending the claim.
-        let answered = async { Self::answered(ClaimHandle::begin(session, request)).await };
-        session.client().inner.lifecycle.unless_stopping(answered).await
+        let answered = async { Self::answered(ClaimHandle::begin(session, request), serves).await };
+        session.client().inner.lifecycle.wait_for(serves, answered).await
     }
 
-    async fn answered(handle: ClaimHandle) -> Result<Self> {
+    async fn answered(handle: ClaimHandle, serves: ServedWork) -> Result<Self> {
         let mut status = handle.status.subscribe();
         let answered = |status: &ClaimStatus| !matches!(status.phase, ClaimPhase::Requested);
         let refused = match status.wait_for(answered).await {
@@ -47,7 +49,7 @@ impl Waiting {
             Err(_) => Some(handle.session.ended_error()),
         };
         match refused {
-            None => Ok(Self { handle, earlier_grants: 0, since: Instant::now() }),
+            None => Ok(Self { handle, earlier_grants: 0, since: Instant::now(), serves }),
             Some(error) => {
                 handle.forget();
                 Err(error)
@@ -58,7 +60,7 @@ impl Waiting {
     /// Creates the waiting claim for a former holder that is in the queue again.
     pub(crate) fn again(hold: Hold) -> Self {
         let Hold { handle, grant, .. } = hold;
-        Self { handle, earlier_grants: grant, since: Instant::now() }
+        Self { handle, earlier_grants: grant, since: Instant::now(), serves: ServedWork::New }
     }
 
     /// Returns the id of the claim.
@@ -106,7 +108,7 @@ impl Waiting {
         self.settled().await?;
         if self.is_granted() {
             let session = &self.handle.session;
-            session.client().inner.lifecycle.unless_stopping(session.confirmed()).await?;
+            session.client().inner.lifecycle.wait_for(self.serves, session.confirmed()).await?;
         }
         self.into_hold()
     }
@@ -143,7 +145,7 @@ impl Waiting {
         };
         let session = &self.handle.session;
         let wait = async { status.wait_for(settled).await.map(drop).map_err(|_| session.ended_error()) };
-        session.client().inner.lifecycle.unless_stopping(wait).await
+        session.client().inner.lifecycle.wait_for(self.serves, wait).await
     }
 
     fn is_granted(&self) -> bool {
@@ -154,7 +156,7 @@ impl Waiting {
         let status = self.handle.status.borrow().clone();
         if status.grants > self.earlier_grants {
             let lapses = self.handle.session.validity().borrow().lapses;
-            let permit = Some(self.handle.session.client().inner.lifecycle.begin_work()?);
+            let permit = Some(self.handle.session.client().inner.lifecycle.permit_for(self.serves)?);
             return Ok(Hold {
                 handle: self.handle,
                 grant: status.grants,

@@ -31,7 +31,7 @@ use crate::recipes::common::{retry_temporary_errors, while_alive};
 use crate::release_level::RecipeProtocol;
 use crate::rpc;
 use crate::session::{Session, SessionBuilder};
-use crate::shutdown::WorkPermit;
+use crate::shutdown::{WorkPermit, as_running_work};
 use crate::types::Token;
 use oarlock_proto::records::jobs::{JobState, KEEP_DEFAULT, RUNS_PREFIX};
 use oarlock_proto::v1::{self, begin_job_response::Decision, end_job_request};
@@ -199,7 +199,7 @@ impl OnceBuilder {
         let outcome = tokio::select! {
             biased;
             lost = locked.run.lost() => return Err(Error::NotHeld { what: self.key(), cause: lost.to_string() }.into()),
-            outcome = work(locked.run.clone()) => outcome,
+            outcome = as_running_work(work(locked.run.clone())) => outcome,
         };
 
         let state = match &outcome {
@@ -246,7 +246,9 @@ impl OnceBuilder {
     }
 
     async fn begin(&self, session: &Session) -> Result<LockedRun> {
-        let mut hold = session.mutex(self.key()).metadata(self.by.clone()).acquire().await?;
+        // A run is new work, even if running work asks for it.
+        let lock = session.mutex(self.key()).metadata(self.by.clone());
+        let mut hold = self.client.inner.lifecycle.unless_stopping(lock.acquire()).await?;
         let token = hold.guard().revision;
         let protocol = retry_temporary_errors(|| self.client.recipe_protocol()).await?;
         let (decision, attempt) = match protocol {

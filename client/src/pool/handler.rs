@@ -3,6 +3,7 @@
 use super::assignment::{Assignment, ShardLoss};
 use super::member::{Member, MemberHandle};
 use crate::error::Result;
+use crate::shutdown::as_running_work;
 use crate::types::Token;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -78,7 +79,7 @@ impl Member {
                     // The earlier callback was aborted or has finished. Its result does not matter.
                     let _ = (&mut before.0).await;
                 }
-                run_callback(&*handler, &handle, assignment).await;
+                as_running_work(run_callback(&*handler, &handle, assignment)).await;
             });
             running.insert(shard, CallbackTask(task));
         };

@@ -164,6 +164,23 @@ async def shutdown_refuses_new_work_and_waits_for_the_rest(play: Play) -> None:
 
 
 @scenario()
+async def running_work_gets_a_lock_during_shutdown(play: Play) -> None:
+    a = await play.actor("a")
+    await enqueue(a, "mail")
+    a.call("lead", "term", name=ELECTION, lock="/ledger")
+    a.call("work", "worker", queue=QUEUE, lock="/ledger")
+    a.call("once", "run", name=play.job, slot="today", lock="/ledger")
+    works = ("term", "worker/mail", "run")
+    for hold in works:
+        await a.notice("started", hold)
+
+    await a.call("shutdown").returns(finished=True)
+    for hold in works:
+        await a.finishes(hold)
+    await until_empty(play)
+
+
+@scenario()
 async def shutdown_at_its_limit_signals_lost_and_keeps_the_session(play: Play) -> None:
     a = await play.actor("a")
     await hold_everything(play, a, linger=FOR_EVER)

@@ -6,6 +6,7 @@ from typing import Any
 
 from suite.actor import Actor
 from suite.catalog import Sharing, scenario
+from suite.drivers import RUST
 from suite.play import SHORT_SESSION, Play
 from suite.trace import eventually, expect
 
@@ -94,6 +95,22 @@ async def item_of_a_killed_worker_goes_to_one_that_waits(play: Play) -> None:
     second = await b.notice("started", "worker/mail")
     expect(second["attempt"] == 2 and second["token"] > first["token"], "the second attempt has a higher token")
     await until_empty(play)
+
+
+@scenario(drivers=(RUST,))
+async def consumer_returns_an_item_that_gives_up_at_shutdown(play: Play) -> None:
+    """The other drivers end their items themselves."""
+    a = await play.actor("a")
+    b = await play.actor("b")
+    await enqueue(b, "mail")
+    a.call("work", "worker", queue=QUEUE, fail=True, attempts=1)
+    await a.notice("started", "worker/mail")
+    await a.call("shutdown").returns(finished=True)
+    expect(not await play.keys(f"{QUEUE}/dead/"), "the deployment does not set the item aside")
+
+    b.call("work", "worker", queue=QUEUE, seconds=0)
+    started = await b.notice("started", "worker/mail")
+    expect(started["attempt"] == 1, "the interrupted attempt does not count")
 
 
 @scenario()

@@ -9,7 +9,7 @@ from typing import Self
 
 from ._blocks import BlockTracker, tracked_exit
 from ._call import Call
-from ._concurrency import logger
+from ._concurrency import logger, retry_pause
 from ._errors import Cancelled, Error
 from ._fallback.queue import QueueKeys
 from ._holds import CANCEL_INTERVAL, BaseHold, Hold
@@ -75,8 +75,9 @@ def reason_for(error: BaseException) -> str:
 class QueueItem(BaseQueueItem, Hold):
     """A claimed item. The claim lasts as long as the client's session, and is a guard for writes.
 
-    Leaving its ``with`` block completes it. An exception calls `fail`, and an interrupt `release`. An item that is
-    garbage-collected is released. `complete`, `fail` and `reject` raise `Fenced` if the claim has ended.
+    Leaving its ``with`` block completes it; after `Queue.claim`, that waits through outages. An exception calls
+    `fail`. An interrupt, an exception during a shutdown, and garbage collection call `release`. `complete`, `fail` and
+    `reject` raise `Fenced` if the claim has ended.
     """
 
     def __init__(self, state: HoldState, request: ItemRequest) -> None:
@@ -123,8 +124,8 @@ def _leave_block(request: ItemRequest, state: HoldState, _: object, error: BaseE
             # The program has finished the item itself.
             return
         if error is None:
-            request.complete(state.runtime.transport.call(), ())
-        elif isinstance(error, Exception):
+            _complete_through_outage(request, state)
+        elif request.is_failure(error):
             request.fail(state.runtime.transport.call(), reason_for(error), 0)
     except Error as failure:
         if error is None:
@@ -133,6 +134,17 @@ def _leave_block(request: ItemRequest, state: HoldState, _: object, error: BaseE
     finally:
         request.is_over = True
         request.abandon()
+
+
+def _complete_through_outage(request: ItemRequest, state: HoldState) -> None:
+    while True:
+        try:
+            request.complete(state.runtime.transport.call(), ())
+            return
+        except Error as error:
+            if not request.repeats_completion(error):
+                raise
+        state.runtime.closed.wait(retry_pause())
 
 
 class Queue(BaseQueue):

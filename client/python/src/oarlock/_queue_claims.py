@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from . import _kv
 from ._blocks import BlockTracker
 from ._call import Call
-from ._concurrency import Signal, now, retry_pause, start_thread
+from ._concurrency import Signal, logger, now, retry_pause, start_thread
 from ._errors import Error, Fenced, NotProposed, closed_error, is_temporary, shutdown_error
 from ._fallback.queue import KeyItemClaim
 from ._queue_calls import ClaimedItem, ItemClaim, QueueSettings, ServerItemClaim
@@ -118,6 +118,17 @@ class ItemRequest:
 
     def complete(self, call: Call, operations: Iterable[Operation]) -> None:
         self._finish(call, {"complete": {"ops": [*map(encode_operation, operations)]}})
+
+    def repeats_completion(self, error: Error) -> bool:
+        """Returns whether a block tries again to complete its item. To give up would have the work done twice."""
+        if not is_temporary(error) or now() >= self._deadline:
+            return False
+        logger.warning("cannot complete an item of %r, and will try again: %s", self._queue.path, error)
+        return True
+
+    def is_failure(self, error: BaseException) -> bool:
+        """Returns whether a block's exception uses up an attempt. Deployments must not set an item aside."""
+        return isinstance(error, Exception) and not self._runtime.stopping.is_set
 
     def fail(self, call: Call, reason: str, pause: float) -> bool:
         fields = {"reason": _shortened("reason", reason, _REASON_BYTES_MAX), "pause_ms": milliseconds("pause", pause)}

@@ -1,6 +1,7 @@
 //! Departure of a member: it hands its shards over to successors, and then leaves the pool.
 
 use super::{CompletedRequest, MemberTask, fallback};
+use crate::client::Client;
 use crate::error::Result;
 use crate::milliseconds::TIME_LIMIT_MAX;
 use crate::pool::member::RemainingShards;
@@ -81,7 +82,8 @@ impl MemberTask {
         let ask = async move {
             match session.client().recipe_protocol().await {
                 Ok(RecipeProtocol::Calls) => {
-                    let response = depart(&session, pool, instance, rpc::CallConnection::wait_ms);
+                    let client = session.client().for_long_polls();
+                    let response = depart(&client, &session, pool, instance, rpc::CallConnection::wait_ms);
                     CompletedRequest::Draining(while_alive(&session, response).await)
                 }
                 Ok(RecipeProtocol::Fallback) | Err(_) => CompletedRequest::Nothing,
@@ -112,19 +114,19 @@ impl MemberTask {
 /// Tells the cluster of the departure. Returns whether it is worth waiting for successors.
 async fn begin_drain(session: &Session, pool: Bytes, instance: Bytes) -> Result<bool> {
     match retry_temporary_errors(|| session.client().recipe_protocol()).await? {
-        RecipeProtocol::Calls => depart(session, pool, instance, |_| 0).await,
+        RecipeProtocol::Calls => depart(session.client(), session, pool, instance, |_| 0).await,
         RecipeProtocol::Fallback => fallback::begin_drain(session, pool, instance).await,
     }
 }
 
 /// Calls `Depart` until it answers. Returns whether it is worth waiting for successors.
 async fn depart(
+    client: &Client,
     session: &Session,
     pool: Bytes,
     instance: Bytes,
     wait_ms: fn(&rpc::CallConnection) -> u32,
 ) -> Result<bool> {
-    let client = session.client().for_long_polls();
     let request = v1::DepartPoolRequest { pool, instance, session: session.id(), ..Default::default() };
     let send = |connection: rpc::CallConnection| {
         let request = v1::DepartPoolRequest { wait_ms: wait_ms(&connection), ..request.clone() };

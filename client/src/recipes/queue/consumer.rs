@@ -3,6 +3,7 @@
 use super::{Claim, Queue};
 use crate::error::{Error, Result};
 use crate::session::{Session, SessionBuilder};
+use crate::shutdown::as_running_work;
 use oarlock_proto::v1::finish_item_request::{Complete, How};
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -47,7 +48,7 @@ impl QueueConsumer {
     /// claim may be lost, the work is dropped at its next `await`.
     ///
     /// Logs errors of the cluster, and goes on. Returns when the client [shuts down](crate::Client::shutdown_within),
-    /// after the current item.
+    /// after the current item. An error of `work` then returns the item, and the attempt does not count.
     ///
     /// # Errors
     /// [`Error::Invalid`] for an invalid path or name.
@@ -89,8 +90,10 @@ impl QueueConsumer {
                 biased;
                 // The session may turn out to be alive. If it has ended, the attempt counts.
                 () = session.invalid() => How::Release(true),
-                outcome = work(claim.clone()) => match outcome {
+                outcome = as_running_work(work(claim.clone())) => match outcome {
                     Ok(()) => How::Complete(Complete::default()),
+                    // Deployments must not use up the attempts of an item that takes long.
+                    Err(_) if session.client().is_stopping() => How::Release(true),
                     Err(error) => claim.failure(&error.to_string(), self.retry_pause),
                 },
             };

@@ -4,6 +4,7 @@ use super::{Singleton, Standing, Term, TermPhase};
 use crate::election::Leadership;
 use crate::error::{Error, Result};
 use crate::session::Session;
+use crate::shutdown::as_running_work;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use oarlock_proto::v1::object_refusal::Reason;
@@ -117,7 +118,7 @@ impl SingletonRunner {
         let term = Term { guard: guard.clone(), session: session.clone(), phase: receiver };
         self.standing.send_replace(Standing::Leading { token: guard });
         let mut work = JoinSet::new();
-        work.spawn(task(term));
+        work.spawn(as_running_work(task(term)));
         let leadership = Arc::new(leadership);
         let ended = tokio::select! {
             ended = wait_until_over(&leadership, &mut work) => ended,

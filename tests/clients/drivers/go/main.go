@@ -49,7 +49,7 @@ type request struct {
 	Covered               bool
 	IdempotencyKey        string `json:"idempotency_key"`
 
-	Name, Hold       string
+	Name, Hold, Lock string
 	Wait             *seconds
 	LockDelay        seconds `json:"lock_delay"`
 	Capacity, Weight uint64

@@ -85,6 +85,9 @@ func (d *driver) work(r *request, name string, hold stoppableHold, attempt any) 
 	d.print(started, now())
 
 	err := d.doRounds(r, name, hold)
+	if err == nil && r.Lock != "" {
+		err = d.takeAndRelease(hold.Context(context.Background()), r.Lock)
+	}
 	if err == nil && r.Fail {
 		err = errFailed
 	}
@@ -96,6 +99,14 @@ func (d *driver) work(r *request, name string, hold stoppableHold, attempt any) 
 	}
 	d.print(stopped, now())
 	return cmp.Or(err, loss)
+}
+
+func (d *driver) takeAndRelease(ctx context.Context, name string) error {
+	lock, err := d.client.Lock(ctx, name)
+	if err != nil {
+		return err
+	}
+	return lock.Release()
 }
 
 // doRounds returns the error of the write, if that has ended the work.

@@ -98,6 +98,7 @@ pub struct WorkPlan {
     seconds: Option<Duration>,
     linger: Duration,
     key: Option<Bytes>,
+    lock: Option<Bytes>,
     fails: bool,
 }
 
@@ -132,6 +133,7 @@ impl WorkPlan {
             seconds: call.seconds("seconds")?,
             linger: call.seconds("linger")?.unwrap_or_default(),
             key: call.has("key").then(|| call.bytes("key")).transpose()?,
+            lock: call.has("lock").then(|| call.bytes("lock")).transpose()?,
             fails: call.flag("fail"),
         })
     }
@@ -167,6 +169,10 @@ impl WorkPlan {
                 break;
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+        if let Some(lock) = &self.lock {
+            let session = self.client.session().open().await?;
+            session.mutex(lock.clone()).acquire().await?.release().await?;
         }
         if self.fails { Err(CallFailure::Failed) } else { Ok(()) }
     }

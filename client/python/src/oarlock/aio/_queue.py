@@ -5,7 +5,7 @@ import math
 from collections.abc import Iterable
 from typing import Self
 
-from .._concurrency import logger
+from .._concurrency import logger, retry_pause
 from .._errors import Error
 from .._kv import WriteOptions
 from .._queue import BaseQueue, BaseQueueItem, reason_for
@@ -36,8 +36,8 @@ class QueueItem(BaseQueueItem, Hold):
             if self._request.is_over:
                 return
             if error is None:
-                await self.complete()
-            elif isinstance(error, Exception):
+                await self._complete_through_outage()
+            elif self._request.is_failure(error):
                 await self.fail(reason_for(error))
         except Error as failure:
             if error is None:
@@ -45,6 +45,16 @@ class QueueItem(BaseQueueItem, Hold):
             logger.warning("the failure of an item was not recorded: %s", failure)
         finally:
             self._request.abandon()
+
+    async def _complete_through_outage(self) -> None:
+        while True:
+            try:
+                await self.complete()
+                return
+            except Error as error:
+                if not self._request.repeats_completion(error):
+                    raise
+            await asyncio.sleep(retry_pause())
 
     async def complete(self, then: Iterable[Operation] = ()) -> None:
         """Removes the item, and runs these operations in the same transaction, so that they happen exactly once."""

@@ -182,6 +182,11 @@ class AsyncioDriver:
         while not rounds.done():
             with contextlib.suppress(asyncio.CancelledError):
                 await asyncio.shield(rounds)
+        try:
+            if work.lock:
+                await (await self.client.lock(work.lock)).release()
+        except oarlock.Error as error:
+            work.error = error
         return work.finish()
 
     async def do_rounds(self, work: Work) -> None:

@@ -175,6 +175,11 @@ class BlockingDriver:
             if work.is_over():
                 break
             time.sleep(CHECK_INTERVAL)
+        try:
+            if work.lock:
+                self.client.lock(work.lock).release()
+        except oarlock.Error as error:
+            work.error = error
         return work.finish()
 
     def call_with_work(self, request: Json) -> Json | None:

@@ -14,6 +14,7 @@ class Work:
         self.name = name
         self.hold = hold
         self.key = request.get("key")
+        self.lock = request.get("lock")
         self.error: Exception | None = None
         self._request = request
         self._end = time.monotonic() + request.get("seconds", math.inf)
