@@ -10,6 +10,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 
+from members import WaitTimeout
 from suite import CHECKOUT, drivers
 from suite.places import Place
 from suite.play import Play, Rendezvous, Stage
@@ -75,7 +76,10 @@ def run_and_judge(long_run: LongRun, arguments: argparse.Namespace) -> int:
     async def run_until_terminated() -> list[str]:
         task = asyncio.create_task(long_run(cluster, arguments))
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
-        return await task
+        try:
+            return await task
+        except (ScenarioFailure, WaitTimeout) as failure:
+            return [str(failure)]
 
     print(f"seed {arguments.seed}", flush=True)
     cluster = ClusterWithFaults(arguments.programs.resolve())
