@@ -23,10 +23,10 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(HERE.parent / "cluster"))
 
 from members import TIMEOUT, SteadyCluster
-from wrapper_cases import FOLLOWERS, JOBS, SURROUNDINGS, SWITCHING_JOBS, WrapperCase, all_pairs
+from wrapper_cases import END_IN_OUTAGE, FOLLOWERS, JOBS, SURROUNDINGS, SWITCHING_JOBS, WrapperCase, all_pairs
 from wrapper_followers import check_follower
 from wrapper_rules import WrapperCheck, reference_of
-from wrapper_surroundings import check_surroundings
+from wrapper_surroundings import check_end_in_outage, check_surroundings
 from wrapper_terminal import UserTerminal, WrapperTestbed
 
 NAMESPACES = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
@@ -83,6 +83,8 @@ def play(testbed: WrapperTestbed, case: WrapperCase, reference: Callable[[Wrappe
                 check_follower(terminal, case)
             elif case.event in SURROUNDINGS:
                 check_surroundings(terminal, case)
+            elif case.event == END_IN_OUTAGE:
+                check_end_in_outage(terminal, case, testbed.programs)
             else:
                 WrapperCheck(terminal, case, reference).run()
         except (AssertionError, OSError, ValueError) as error:
@@ -120,7 +122,7 @@ def main() -> int:
             "OARLOCK_CONFIG": os.devnull,
             "OARLOCK_ENDPOINTS": cluster.members["n1"].url,
         }
-        testbed = WrapperTestbed(folder, environment, arguments.timeout)
+        testbed = WrapperTestbed(folder, arguments.programs, environment, arguments.timeout)
         reference = reference_of(testbed)
         with ThreadPoolExecutor(arguments.jobs) as pool:
             results = list(pool.map(lambda case: play(testbed, case, reference), cases))

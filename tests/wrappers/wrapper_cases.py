@@ -39,6 +39,8 @@ WRAPPERS = {
     "pool join": Wrapper("pool join NAME --instance i", setup="pool create NAME --slots 1"),
     RUNBOOK: holder_of("/oarlock/runs/NAME", "runbook run steps.toml", "lock /oarlock/runs/NAME"),
 }
+# Wrappers whose job must end with their session: one for each place that starts a command.
+EXCLUSIVE = ["lock", "once", "queue run", "pool join", RUNBOOK]
 
 # Lines of shell. `./work` is wrapped_job.py. Where `exit` follows it, it is a step in the foreground of a script.
 JOBS = {
@@ -73,6 +75,9 @@ IGNORED_SIGCHLD = "SIGTERM with SIGCHLD ignored"
 FOREIGN_PROC = "SIGTERM with the /proc of another namespace"
 SIGNALLED_HELPERS = "SIGTERM after one to the wrapper's child"
 SURROUNDINGS = [IGNORED_SIGCHLD, FOREIGN_PROC, SIGNALLED_HELPERS]
+# The job's first act is to suspend the wrapper, which has had no time to tell the keeper anything.
+EARLY_SUSPENSION = "SIGSTOP to the wrapper at the start"
+END_IN_OUTAGE = "end while the cluster is down"
 
 
 class WrapperCase(NamedTuple):
@@ -118,6 +123,10 @@ def all_pairs(seed: int, jobs: Sequence[str], users: Sequence[str]) -> list[Wrap
 
     cases += [WrapperCase(command, "", "", *rest) for command, *rest in itertools.product(FOLLOWERS, OUTPUTS, users)]
     cases += [WrapperCase("lock", "plain", event, "file", users[0]) for event in SURROUNDINGS if event != FOREIGN_PROC]
+    cases += [WrapperCase(command, "plain", EARLY_SUSPENSION, "file", users[0]) for command in EXCLUSIVE]
+    cases += [WrapperCase(command, "plain", END_IN_OUTAGE, "file", users[0]) for command in ["lock", "elect run", "ephemeral"]]
+    # A shell runs its trap after any deadly signal, and a runbook passes none on.
+    cases.append(WrapperCase(RUNBOOK, "traps", "SIGUSR1 to the group", "terminal", users[0]))
     if "su" in jobs:
         # These need root: a namespace, and a process that the wrapper may not kill.
         cases.append(WrapperCase("lock", "plain", FOREIGN_PROC, "file", "root"))

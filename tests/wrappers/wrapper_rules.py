@@ -19,7 +19,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from members import WaitTimeout, wait_until
-from wrapper_cases import JOBS, RUNBOOK, SWITCHING_JOBS, WRAPPERS, WrapperCase
+from wrapper_cases import EARLY_SUSPENSION, JOBS, RUNBOOK, SWITCHING_JOBS, WRAPPERS, WrapperCase
 from wrapper_terminal import UserTerminal, WrapperTestbed, process_state
 
 # Times in seconds. A runbook's step has a fixed grace.
@@ -52,7 +52,12 @@ class JobRun:
         terminal.write("work", f'#!/bin/sh\nexec /usr/bin/python3 -IS {terminal.testbed.folder}/wrapped_job.py "$@"\n')
         # Only Oarlock's messages meet a broken output. Those of `su` or a shell would block or end the job under `flock`, too.
         quiet = "" if case.output in ["terminal", "file"] else ">/dev/null 2>&1"
-        terminal.write("job", f"#!/bin/sh\necho $OARLOCK_SESSION >session\nexec {JOBS[case.job]} {quiet}\n")
+        first = ""
+        if case.event == EARLY_SUSPENSION:
+            # A member of a pool has no work before its first shard.
+            first = "until read line && [ -z \"${line##*assigned*}\" ]; do :; done\n" if case.command == "pool join" else ""
+            first += "read wrapper <called.pid; kill -STOP $wrapper\n"
+        terminal.write("job", f"#!/bin/sh\n{first}echo $OARLOCK_SESSION >session\nexec {JOBS[case.job]} {quiet}\n")
 
         self.wrapper = terminal.call(line, case.output)
         if case.job == "reader":
@@ -139,6 +144,12 @@ class WrapperCheck:
         started = time.monotonic()
         run = JobRun(self.terminal, case, self.command_line())
         successor = self.start_successor()
+        if case.event == EARLY_SUSPENSION:
+            self.wait_for_end(run, has_survived=False)
+            if successor:
+                successor.wait()
+                require(self.terminal.read("successor") == "alone\n", 1, "the job worked beside the next holder")
+            return
         if case.job == "daemon" and case.event not in ["end", "max-time"]:
             time.sleep(DAEMON_AGE)
 
@@ -176,6 +187,7 @@ class WrapperCheck:
         words = self.wrapper.words.replace("NAME", self.terminal.name)
         # A wrapper learns of a closed session with its next keep-alive.
         is_short = self.expires or (self.case.event == "lost lock" and not self.wrapper.lock)
+        is_short |= self.case.event == EARLY_SUSPENSION
         line = f"oarlock {words} --timeout 1m --ttl {SHORT_TTL if is_short else 120}s"
         max_time = MAX_TIME if self.case.event == "max-time" else 3600
         if self.case.command != RUNBOOK:

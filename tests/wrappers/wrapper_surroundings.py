@@ -1,9 +1,12 @@
-"""Cases that do not combine with the lists: unusual parents of a wrapper, and signals that reach only its helpers."""
+"""Cases that do not combine with the lists: unusual parents of a wrapper, signals that reach only its helpers, and outages."""
 
 import os
 import signal
+from pathlib import Path
 
-from wrapper_cases import FOREIGN_PROC, IGNORED_SIGCHLD, SIGNALLED_HELPERS, WrapperCase
+from members import SteadyCluster
+from wrapped_job import EXIT_CODE
+from wrapper_cases import FOREIGN_PROC, IGNORED_SIGCHLD, SIGNALLED_HELPERS, WRAPPERS, WrapperCase
 from wrapper_rules import JobRun, require
 from wrapper_terminal import UserTerminal
 
@@ -27,3 +30,14 @@ def check_surroundings(terminal: UserTerminal, case: WrapperCase) -> None:
     status = terminal.status()
     require(run.notes()[1:] == ["SIGTERM", "cleaned"], 2, "the job was not stopped in order")
     require(status == 128 + signal.SIGTERM, 3, f"the script saw {status}")
+
+
+def check_end_in_outage(terminal: UserTerminal, case: WrapperCase, programs: Path) -> None:
+    """Checks that the script sees the job's exit code, although the wrapper cannot release what it holds."""
+    with SteadyCluster(programs, 1) as cluster:
+        member = cluster.members["n1"]
+        run = JobRun(terminal, case, f"oarlock --endpoints {member.url} {WRAPPERS[case.command].words} --ttl 2m -- ./job")
+        member.kill()
+        run.finish()
+        status = terminal.status()
+    require(status == EXIT_CODE, 3, f"the script saw {status}")

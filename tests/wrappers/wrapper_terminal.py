@@ -22,9 +22,10 @@ REDIRECTIONS = {"terminal": "", "file": ">log 2>&1", "full disk": ">/dev/full 2>
 
 @dataclass(frozen=True)
 class WrapperTestbed:
-    """The folder for all cases, the environment in which `oarlock` finds the cluster, and the time limit of a wait."""
+    """The folders for all cases and of `oarlockd`, the environment of `oarlock`, and the time limit of a wait."""
 
     folder: Path
+    programs: Path
     environment: dict[str, str]
     timeout: float
 

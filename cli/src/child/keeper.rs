@@ -43,11 +43,13 @@ pub(super) struct KeeperLimits {
     pub grace: Duration,
     /// Time after which the command is told to end.
     pub max_time: Duration,
+    /// End of the hold, by [`now`]. The wrapper may be killed or suspended before its first [`KeeperOrder::Valid`].
+    pub valid_until: Duration,
 }
 
 impl KeeperLimits {
-    pub(super) fn to_arguments(self) -> [String; 2] {
-        [self.grace, self.max_time].map(|time| time.as_micros().to_string())
+    pub(super) fn to_arguments(self) -> [String; 3] {
+        [self.grace, self.max_time, self.valid_until].map(|time| time.as_micros().to_string())
     }
 }
 
@@ -131,8 +133,8 @@ fn run(mut arguments: impl Iterator<Item = OsString>) -> Result<u8, Error> {
         || arguments.next().and_then(|word| word.to_str()?.parse::<u64>().ok()).ok_or_else(misuse);
     let socket = RawFd::try_from(number()?).map_err(|_| misuse())?;
     let wrapper = Pid::from_raw(i32::try_from(number()?).map_err(|_| misuse())?);
-    let grace = Duration::from_micros(number()?);
-    let max_time = Duration::from_micros(number()?);
+    let mut time = || number().map(Duration::from_micros);
+    let limits = KeeperLimits { grace: time()?, max_time: time()?, valid_until: time()? };
     let mut command = Command::new(arguments.next().ok_or_else(misuse)?);
     command.args(arguments);
     let socket = adopt_socket(socket)?;
@@ -152,7 +154,7 @@ fn run(mut arguments: impl Iterator<Item = OsString>) -> Result<u8, Error> {
     #[cfg(target_os = "linux")]
     nix::sys::prctl::set_name(c"hold-keeper")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(keep(socket, wrapper, command, KeeperLimits { grace, max_time }, witness))
+    runtime.block_on(keep(socket, wrapper, command, limits, witness))
 }
 
 async fn keep(
@@ -168,7 +170,12 @@ async fn keep(
     let mut children = signal(SignalKind::child())?;
     let sessions = JobSessions::new(getsid(None)?);
 
-    let command = match spawn(command, witness.original_mask) {
+    let started = if now() < limits.valid_until {
+        spawn(command, witness.original_mask)
+    } else {
+        Err(Error::other("its hold has ended"))
+    };
+    let command = match started {
         Ok(command) => command,
         Err(error) => {
             socket.write_all(format!("{error}\n").as_bytes()).await?;

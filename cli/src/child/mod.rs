@@ -49,6 +49,8 @@ const VALIDITY_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const VALIDITY_CHANGE_MIN: Duration = Duration::from_millis(5);
 /// Time limit for reading the report of a keeper that has ended. Another child may have inherited its socket.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Cause of the loss of a session that may have expired.
+const UNCONFIRMED: &str = "the session was not confirmed in time";
 /// Exit code of a command that was stopped at its time limit, as with `timeout`.
 pub const TIME_LIMIT_CODE: u8 = 124;
 /// A command that a signal has killed has this exit code plus the signal's number, as in shells.
@@ -132,11 +134,33 @@ impl<'a> CommandSpec<'a> {
         Self { forwarded: Some((stop, &[Signal::SIGUSR1, Signal::SIGUSR2])), ..self }
     }
 
-    /// Starts the command.
+    /// Starts a command that depends on no session.
     ///
     /// # Errors
     /// The command cannot be started.
     pub async fn spawn(self) -> Result<RunningCommand, CommandError> {
+        self.spawn_until(now() + NEVER).await
+    }
+
+    /// Starts a command that is killed before the session can expire.
+    ///
+    /// # Errors
+    /// The command cannot be started, or the session may have expired already.
+    pub async fn spawn_under(self, session: &Session) -> Result<RunningCommand, CommandError> {
+        let valid_until = now() + session.valid_for().min(NEVER);
+        let mut running = match self.spawn_until(valid_until).await {
+            Err(_) if now() >= valid_until => {
+                return Err(Error::SessionLost { session: session.id(), cause: UNCONFIRMED.into() }.into());
+            }
+            result => result?,
+        };
+
+        let session = session.clone();
+        running.while_valid(move || Some(session.valid_for()));
+        Ok(running)
+    }
+
+    async fn spawn_until(self, valid_until: Duration) -> Result<RunningCommand, CommandError> {
         let Some(program) = self.command.first() else {
             return Err(CommandError::Usage("there is no command to run; write it behind --".into()));
         };
@@ -144,6 +168,7 @@ impl<'a> CommandSpec<'a> {
         let limits = KeeperLimits {
             grace: self.limits.grace.unwrap_or(GRACE).min(NEVER),
             max_time: self.limits.max_time.unwrap_or(NEVER).min(NEVER),
+            valid_until,
         };
 
         if tree::is_proc_foreign() {
@@ -240,30 +265,33 @@ pub struct RunningCommand {
 
 impl RunningCommand {
     /// Has the command killed at the latest when the time that `left` returns is over, even if this program
-    /// hangs. `None` means no limit.
+    /// hangs. `None` means no limit. The keeper has the first limit when this function returns.
     pub fn while_valid(&mut self, left: impl Fn() -> Option<Duration> + Send + 'static) {
         let orders = self.orders.clone();
-        let validity_task = tokio::spawn(async move {
-            let mut sent = Duration::ZERO;
-            loop {
-                // The clock comes first, so that a pause between the two lines cannot lengthen the hold.
-                let asked_at = now();
-                let left = left().unwrap_or(NEVER);
-                let until = asked_at + left;
-                // When no time is left, the caller decides how the command ends.
-                let is_news = !left.is_zero() && until.abs_diff(sent) >= VALIDITY_CHANGE_MIN;
-                if is_news && send_order(&orders, KeeperOrder::Valid(until)) {
-                    sent = until;
-                }
-                tokio::time::sleep(
-                    (left / NOTICE_FRACTION).clamp(VALIDITY_INTERVAL_MIN, VALIDITY_INTERVAL_MAX),
-                )
-                .await;
+        let mut sent = Duration::ZERO;
+        let mut send_validity = move || {
+            // The clock comes first, so that a pause between the two lines cannot lengthen the hold.
+            let asked_at = now();
+            let left = left().unwrap_or(NEVER);
+            let until = asked_at + left;
+            // When no time is left, the caller decides how the command ends.
+            let is_news = !left.is_zero() && until.abs_diff(sent) >= VALIDITY_CHANGE_MIN;
+            if is_news && send_order(&orders, KeeperOrder::Valid(until)) {
+                sent = until;
             }
-        });
-        if let Some(before) = self.validity_task.replace(validity_task) {
+            (left / NOTICE_FRACTION).clamp(VALIDITY_INTERVAL_MIN, VALIDITY_INTERVAL_MAX)
+        };
+
+        if let Some(before) = self.validity_task.take() {
             before.abort();
         }
+        let mut pause = send_validity();
+        self.validity_task = Some(tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(pause).await;
+                pause = send_validity();
+            }
+        }));
     }
 
     /// Waits until the command and everything that it started have ended. Returns the command's exit code.
@@ -372,11 +400,11 @@ pub async fn run(
             () = stop.requested() => CommandEnd::Interrupted(0),
         });
     }
-    let running = start.forwarding(stop).spawn().await?;
+    let running = start.forwarding(stop).spawn_under(session).await?;
     supervise(running, session, stop, lost).await
 }
 
-/// Like [`run`], for a command that was started before.
+/// Like [`run`], for a command that [`CommandSpec::spawn_under`] has started.
 ///
 /// # Errors
 /// The state of the process cannot be read.
@@ -386,8 +414,6 @@ pub async fn supervise(
     stop: &StopSignal,
     lost: impl Future<Output = String>,
 ) -> Result<CommandEnd, CommandError> {
-    let valid = session.clone();
-    running.while_valid(move || Some(valid.valid_for()));
     let mut loss = std::pin::pin!(cause_of_loss(session, lost));
 
     tokio::select! {
@@ -446,7 +472,7 @@ async fn session_expires(session: &Session) -> String {
     loop {
         let left = session.valid_for().saturating_sub(notice);
         if left.is_zero() {
-            return "the session was not confirmed in time".into();
+            return UNCONFIRMED.into();
         }
         tokio::time::sleep(left).await;
     }

@@ -2,7 +2,7 @@
 //! is killed. Times are those of [`now`].
 
 use super::job::{self, JobKiller, JobSessions};
-use super::keeper::{KeeperLimits, KeeperOrder, KeeperReport, NEVER, now};
+use super::keeper::{KeeperLimits, KeeperOrder, KeeperReport, now};
 use super::tree::{self, ListedProcess, ProcessTree};
 use super::witness::{SignalWitness, WitnessedRequest};
 use super::{SIGNAL_CODE_BASE, TIME_LIMIT_CODE, signal_of};
@@ -68,7 +68,6 @@ pub(super) struct HoldKeeper {
     told: BTreeSet<Pid>,
     /// End of the grace of the process that was told last.
     grace_until: Option<Duration>,
-    valid_until: Option<Duration>,
     kill_at: Option<Duration>,
     /// True once a signal may have orphaned processes of the job, so that no new daemon can be recognized.
     is_disturbed: bool,
@@ -101,7 +100,6 @@ impl HoldKeeper {
             phase: StopPhase::Running,
             told: BTreeSet::new(),
             grace_until: None,
-            valid_until: None,
             kill_at: None,
             is_disturbed: false,
             is_over_time: false,
@@ -122,7 +120,7 @@ impl HoldKeeper {
 
     pub(super) fn obey(&mut self, order: KeeperOrder) {
         match order {
-            KeeperOrder::Valid(until) => self.valid_until = Some(until),
+            KeeperOrder::Valid(until) => self.limits.valid_until = until,
             KeeperOrder::Stop(grace) => self.request_stop(SAME_REQUEST, grace),
             KeeperOrder::Kill(at) => {
                 self.kill_at = Some(self.kill_at.map_or(at, |before| before.min(at)));
@@ -178,7 +176,7 @@ impl HoldKeeper {
         }
 
         // The end of the hold wins over every grace: the next holder may start then.
-        let deadline = self.valid_until.into_iter().chain(self.kill_at).min().unwrap_or(now + NEVER);
+        let deadline = self.limits.valid_until.min(self.kill_at.unwrap_or(Duration::MAX));
         match self.phase {
             _ if now >= deadline => self.check_ending_job(now, deadline),
             StopPhase::Running if self.code.is_none() => {

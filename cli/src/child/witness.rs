@@ -16,8 +16,8 @@ use std::io::{Error, PipeReader, PipeWriter, Read, Write};
 /// Name of the witness in lists of processes.
 #[cfg(target_os = "linux")]
 const PROCESS_NAME: &std::ffi::CStr = c"signal-witness";
-/// Signals that programs understand as a request to stop. The first that is pending counts.
-const STOP_REQUESTS: [Signal; 4] = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP];
+/// Signals that every program understands as a request to stop. The first that is pending counts, and then any other.
+const STOP_REQUESTS: [Signal; 3] = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT];
 
 /// The two processes after [`split`].
 pub(super) enum ForkedRole {
@@ -113,7 +113,7 @@ impl WitnessedRequest {
 
     /// Returns whether a process that goes on may have misunderstood the signal: for servers, SIGHUP means "reload".
     pub(super) fn is_ambiguous(&self) -> bool {
-        self.signal == Signal::SIGHUP
+        !STOP_REQUESTS.contains(&self.signal)
     }
 
     /// Returns whether a process needs no SIGTERM. Shells make their background jobs ignore SIGINT, and `nohup` SIGHUP.
@@ -192,7 +192,7 @@ impl SignalWitness {
         let mut pending = self.signals_of_group();
         pending.extend(fatal.filter(|signal| self.taken.contains(*signal)));
         let is_seen = |signal: &Signal| pending.contains(*signal) && !self.missed.contains(*signal);
-        let signal = STOP_REQUESTS.into_iter().find(is_seen)?;
+        let signal = STOP_REQUESTS.iter().chain(ENDING_SIGNALS).copied().find(is_seen)?;
         let is_for_all = tree::pending_signals(getpid()).contains(signal);
         Some(WitnessedRequest { signal, group: if is_for_all { None } else { Some(self.group) } })
     }

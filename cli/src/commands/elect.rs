@@ -31,6 +31,8 @@ pub async fn run(common: &CommonArgs, verb: ElectVerb) -> Result<ExitCode, Comma
             let stop = StopSignal::listen_as_wrapper()?;
             if let Some(value) = &value {
                 check_value(&name, value, &hold)?;
+            } else if hold.command.is_empty() && name.contains('/') {
+                lock_intent::check_program_as_word("elect run", " NAME", &name)?;
             }
             lock::warn_if_no_command(&hold.command);
             let value = value.unwrap_or_else(|| lock::metadata(&hold.acquire));
@@ -148,7 +150,7 @@ impl Candidacy<'_> {
         let ended = child::run(start, session, stop, lost).await?;
         match ended {
             CommandEnd::Done(_) | CommandEnd::CutOff(_) | CommandEnd::Interrupted(_) => {
-                leadership.resign().await?
+                lock::tolerate_outage(leadership.resign().await)?
             }
             CommandEnd::Lost(_) => {}
         }

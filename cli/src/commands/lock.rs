@@ -166,7 +166,8 @@ async fn run_with_lock(
     };
     // Closing the session also takes a waiting request out of the queue. Otherwise it would stay there until
     // the session expires.
-    close(session, outcome).await
+    close_quickly(session).await;
+    outcome
 }
 
 /// Runs the command, and releases the hold unless it is lost.
@@ -189,7 +190,7 @@ async fn run_under(
         .with_limits(args.limits);
     let ended = child::run(start, session, stop, async { loss_text(&lost.await, hold.refusal()) }).await?;
     let code = ended.code(session)?;
-    hold.release().await?;
+    tolerate_outage(hold.release().await)?;
     Ok(ExitCode::from(code))
 }
 
@@ -242,11 +243,23 @@ pub async fn close(
     outcome: Result<ExitCode, CommandError>,
 ) -> Result<ExitCode, CommandError> {
     match outcome {
-        Ok(code) => session.close().await.map(|()| code).map_err(CommandError::from),
+        Ok(code) => tolerate_outage(session.close().await).map(|()| code),
         Err(failure) => {
             close_quickly(session).await;
             Err(failure)
         }
+    }
+}
+
+/// Turns an outage during the final release into a warning. Its exit code would hide the command's, and make a script
+/// repeat work that is done.
+pub fn tolerate_outage(released: Result<(), Error>) -> Result<(), CommandError> {
+    match released {
+        Err(error) if error.is_passing() && !error.is_rewound() => {
+            eprintln!("warning: others may have to wait until this session expires: {error}");
+            Ok(())
+        }
+        other => Ok(other?),
     }
 }
 

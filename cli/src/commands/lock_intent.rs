@@ -62,6 +62,7 @@ pub fn verb_of(mut args: LockRunArgs) -> Result<LockVerb, CommandError> {
     let Some(intent) = exact.or_else(|| intent_of_typo(word, rest.len())) else {
         if let ([verb], false) = (rest, has_command) {
             warn_of_verb_behind_name(word, verb);
+            warn_of_mistyped_verb(word, verb);
         }
         return Ok(LockVerb::Run(args));
     };
@@ -94,6 +95,17 @@ fn warn_of_verb_behind_name(name: &str, verb: &str) {
             advice(intent, Some(name))
         ));
     }
+}
+
+/// Warns of `lock staus deploy`. It is not refused, because `stats` is as close to that verb.
+fn warn_of_mistyped_verb(word: &str, name: &str) {
+    if let Some(intent) = intent_of_any_typo(word) {
+        warn_early(&format!("`{word}` is taken as the name of a lock. {}", advice(intent, Some(name))));
+    }
+}
+
+fn intent_of_any_typo(word: &str) -> Option<LockIntent> {
+    VERBS.iter().find(|(_, verbs)| verbs.iter().any(|verb| is_typo_of(word, verb))).map(|(intent, _)| *intent)
 }
 
 /// Checks the last word of `oarlock LINE WORD`, which has no command and would wait for ever. `filler` has the arguments
@@ -281,6 +293,15 @@ mod tests {
         ] {
             assert_eq!(effect(line), format!("hold {names}"), "{line}");
         }
+    }
+
+    #[test]
+    fn a_typo_of_a_synonym_is_recognized_but_stays_a_name() {
+        for word in ["staus", "hwo", "shoow"] {
+            assert_eq!(intent_of_any_typo(word), Some(LockIntent::Show), "{word}");
+            assert_eq!(effect(&format!("{word} deploy")), format!("hold {word} deploy"));
+        }
+        assert_eq!(intent_of_any_typo("stock"), None);
     }
 
     #[test]

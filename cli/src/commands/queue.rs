@@ -141,7 +141,7 @@ async fn process_item(
     ];
     let start =
         CommandSpec::new(&args.command, environment).with_limits(args.limits).forwarding_except_hangup(stop);
-    let mut running = CommandSpec { stdin: Stdio::piped(), ..start }.spawn().await?;
+    let mut running = CommandSpec { stdin: Stdio::piped(), ..start }.spawn_under(session).await?;
     let input = running.stdin.take();
     let payload = claim.payload().clone();
     let feeding = tokio::spawn(async move {

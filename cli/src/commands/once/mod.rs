@@ -225,7 +225,7 @@ impl OnceJob<'_> {
         let start = CommandSpec::new(&self.args.command, variables)
             .with_limits(self.args.limits)
             .forwarding_except_hangup(self.stop);
-        let running = match start.spawn().await {
+        let running = match start.spawn_under(self.session).await {
             Ok(running) => running,
             Err(failure) => {
                 // A host that lacks the program must not use up an attempt.

@@ -86,15 +86,19 @@ async fn run_with_command(
         tokio::spawn(read_confirmations(output, member.handle(), owned.clone()));
     }
     let valid = member.owned().clone();
-    let (bound, shards) = (valid.clone(), owned.clone());
-    running.while_valid(move || (!shards.is_empty()).then(|| bound.valid_for()));
     let mut is_leaving = false;
     loop {
         tokio::select! {
             code = running.wait() => return code.map(ExitCode::from),
             assignment = member.next() => match assignment {
                 Some(Ok(assignment)) => {
+                    let was_idle = owned.is_empty();
                     owned.update(&assignment);
+                    // The keeper must know the time limit before the command works on its first shard.
+                    if was_idle && !owned.is_empty() {
+                        let (bound, shards) = (valid.clone(), owned.clone());
+                        running.while_valid(move || (!shards.is_empty()).then(|| bound.valid_for()));
+                    }
                     write_assignment(&mut input, &assignment).await;
                     if !args.answers {
                         if let Assignment::Drain { shard, .. } = &assignment {

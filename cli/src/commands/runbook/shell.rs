@@ -97,10 +97,10 @@ impl StepShell<'_> {
             stdout: std::io::stderr().into(),
             ..CommandSpec::new(&command, variables)
         };
-        let mut running = spec.spawn().await?;
-        if let Some(session) = self.lock.map(|lock| lock.session.clone()) {
-            running.while_valid(move || Some(session.valid_for()));
-        }
+        let mut running = match self.lock {
+            Some(lock) => spec.spawn_under(&lock.session).await?,
+            None => spec.spawn().await?,
+        };
         let code = tokio::select! {
             biased;
             code = running.wait() => Some(code?),
