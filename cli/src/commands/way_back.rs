@@ -6,6 +6,7 @@ use oarlock_state::Machine;
 use oarlock_types::command::FreezeCause;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -14,6 +15,46 @@ use tokio::time::timeout;
 pub(super) struct OarlockPosition {
     pub(super) cluster_id: u64,
     pub(super) revision: u64,
+}
+
+/// The file `EXPORT.verified`, which exists while the last attempt to make or check that export is a check that has passed.
+///
+/// A stopped Oarlock cannot be compared with the export, so the second `verify --way-back` relies on the first.
+pub(super) struct VerifiedMark(PathBuf);
+
+impl VerifiedMark {
+    pub(super) fn of(export: &Path) -> Self {
+        // The name of a directory may end with a slash.
+        let mut path = export.components().as_path().as_os_str().to_owned();
+        path.push(".verified");
+        Self(path.into())
+    }
+
+    pub(super) fn remove(&self) -> Result<(), CommandError> {
+        match std::fs::remove_file(&self.0) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(CommandError::local("remove", &self.0, error))
+            }
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    pub(super) fn write(&self) -> Result<(), CommandError> {
+        std::fs::write(&self.0, "").map_err(|error| CommandError::local("write", &self.0, error))
+    }
+
+    /// Fails without the mark. `freeze_command` begins the way back.
+    pub(super) fn require(&self, freeze_command: &str) -> Result<(), CommandError> {
+        if self.0.exists() {
+            return Ok(());
+        }
+        Err(CommandError::ConditionFailed(format!(
+            "the export may lack Oarlock's last writes: the first `verify --way-back` has not passed, or {} is lost.\n\
+             Send no clients to the new servers, and stop them. Start Oarlock, delete the export, and begin again with \
+             `{freeze_command}`",
+            self.0.display()
+        )))
+    }
 }
 
 /// Returns a line for each kind of object that a snapshot has at least once.

@@ -350,6 +350,27 @@ def disarm_half(move: WatchedMove, _generator: random.Random) -> None:
     complete(move, move.start("switch"))
 
 
+def disarm_before_stop(move: WatchedMove, _generator: random.Random) -> None:
+    move.begin().interrupt()
+    held = move.folder / "held"
+    os.mkfifo(held)
+    switch = move.start("switch", "--stop-etcd", f"cat {shlex.quote(str(held))}")
+
+    # The paused switch cannot ask etcd between the writes and the kill. Before the second write, etcd has reported the first.
+    with held.open("w"):
+        pause_process(switch.process.pid)
+        move.etcd.etcdctl("alarm", "disarm")
+        for _ in range(2):
+            move.etcd_writer.wait_for_write()
+        move.etcd.kill()
+    switch.process.send_signal(signal.SIGCONT)
+    switch.expect_failure("etcd has taken further writes")
+    move.start("switch", "--etcd-is-stopped").expect_failure("Start etcd")
+
+    move.etcd.start()
+    complete(move, move.start("switch"))
+
+
 def grant_lease_again(move: WatchedMove, _generator: random.Random) -> None:
     client = JsonClient(move.etcd)
     for lease in (7, 8):
@@ -442,6 +463,7 @@ SCENARIOS = {
     "restored-etcd": Scenario(restore_etcd_meanwhile, versions=["3.5"]),
     "quota": Scenario(exceed_quota, versions=["3.4", "3.5"]),
     "half-disarmed": Scenario(disarm_half, versions=["3.4"]),
+    "disarmed-before-stop": Scenario(disarm_before_stop),
     "lease-granted-again": Scenario(grant_lease_again, versions=["3.7"]),
     "members-differ": Scenario(let_members_differ, size=3, versions=["3.7"]),
     "learner": Scenario(name_learner_first, size=3, versions=["3.6", "3.7"]),

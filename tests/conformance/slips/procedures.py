@@ -208,6 +208,9 @@ WAY_BACK_INCIDENTS = {
     "somebody disarms the alarm": Incident(lambda move: disarm(move.oarlock)),
     "somebody ends the freeze": Incident(lambda move: move.oarlock.pids and move.desk.run("oarlock etcd freeze --oarlock --undo")),
     "a member of Oarlock is down": Incident(lambda move: move.oarlock.kill(move.oarlock.members[0])),
+    "all of Oarlock is down, and a rehearsal has left its files": Incident(
+        lambda move: move.oarlock.kill(), prepare=lambda move: move.rehearse()
+    ),
     "only a member of Oarlock that is behind runs": Incident(
         lambda move: lose_majority(move.oarlock), prepare=lambda move: move.oarlock.kill(move.oarlock.members[-1])
     ),
@@ -216,6 +219,7 @@ WAY_BACK_INCIDENTS = {
 
 class BackToEtcd(EtcdProcedure):
     HEADINGS = ("Go back",)
+    _restores_alone = False
 
     def make_servers(self, resources: contextlib.ExitStack, version: str) -> tuple[StoreClient, StoreClient]:
         self.add_etcd(resources, version)
@@ -235,13 +239,21 @@ class BackToEtcd(EtcdProcedure):
         """Starts every member, even one whose restore has failed, as a careless script does."""
         failures = []
         for member in self.etcd.members:
+            flags = [f"--initial-cluster={member.name}={member.peer_url}"] if self._restores_alone else []
             try:
-                restore_member(self.etcd.restore_tool, member, self.desk.folder / export)
+                restore_member(self.etcd.restore_tool, member, self.desk.folder / export, *flags)
             except ServerError as error:
                 failures.append(error)
         self.etcd.start()
         if failures:
             raise failures[0]
+
+    def announce_success(self) -> None:
+        members = JsonClient(self.etcd).call("cluster/member/list")["members"]
+        assert len(members) == MEMBERS, "the clients are at separate clusters of etcd"
+
+    def keep_trial_script(self) -> None:
+        self._restores_alone = True
 
     def give_up(self) -> None:
         self.etcd.kill()
@@ -259,6 +271,7 @@ class BackToEtcd(EtcdProcedure):
     LEFTOVERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {
         "the files of a rehearsal": rehearse,
         "the data directory of one member": rehearse_on_one_machine,
+        "a script that restores clusters of one member": keep_trial_script,
     }
     INCIDENTS: ClassVar[Mapping[str, Incident]] = {
         **WAY_BACK_INCIDENTS,

@@ -289,10 +289,13 @@ impl ApiCluster {
     pub(super) fn failure(&self, status: &Status) -> ApiCallError {
         let cause = std::iter::successors(status.source(), |cause| (*cause).source()).last();
         let mut message = cause.map_or_else(|| status.message().to_owned(), ToString::to_string);
-        if message.contains("close_notify") {
+        // A member with TLS that is stopping may end a stream without a status.
+        let is_closed = ["close_notify", "missing grpc-status"].iter().any(|text| message.contains(text));
+        if is_closed {
             message = "the connection was closed".into();
         }
-        ApiCallError { cluster: self.name, code: status.code(), message, is_of_connection: cause.is_some() }
+        let is_of_connection = is_closed || cause.is_some();
+        ApiCallError { cluster: self.name, code: status.code(), message, is_of_connection }
     }
 }
 

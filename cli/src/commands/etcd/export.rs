@@ -4,7 +4,7 @@ use super::users;
 use crate::args::CommonArgs;
 use crate::commands::scratch_state::{ScratchResult, ScratchState};
 use crate::commands::snapshot::{UnfinishedSnapshot, check_new_file, directory};
-use crate::commands::way_back::{check_dropped, describe_counts, warn_unless_frozen};
+use crate::commands::way_back::{VerifiedMark, check_dropped, describe_counts, warn_unless_frozen};
 use crate::error::CommandError;
 use crate::output::{self, human_bytes, say};
 use crate::stop::StopSignal;
@@ -28,6 +28,7 @@ pub(super) fn run(
     to: &Path,
     may_drop: bool,
 ) -> Result<(), CommandError> {
+    VerifiedMark::of(to).remove()?;
     check_new_file(to)?;
     eprintln!("reading {}", snapshot.display());
     let (mut state, machine) = ScratchState::unpack(snapshot, directory(to), &StopSignal::listen()?)?;

@@ -7,8 +7,9 @@ use super::connection::ApiCluster;
 use super::watch::ApiWatch;
 use crate::commands::way_back::host_and_port;
 use crate::error::CommandError;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use oarlock_proto::etcd::etcdserverpb::{Member, MemberListRequest, StatusRequest};
+use oarlock_types::Revision;
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
@@ -24,6 +25,7 @@ const REMINDER_AFTER: Duration = Duration::from_secs(3);
 const SURVEY_EVERY: Duration = Duration::from_millis(100);
 const FIND_OR_REMOVE: &str =
     "Add addresses that work to --etcd-endpoints, or remove dead members with `etcdctl member remove`";
+const WRITTEN_AFTER_SEAL: &str = "somebody has disarmed etcd's alarm, and etcd has taken further writes. If it has stopped, start it again";
 
 /// The answer of an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,20 +126,36 @@ pub(super) async fn survey(etcd: &ApiCluster, cluster_id: u64) -> Result<VoterSu
     Ok(VoterSurvey { answering, missing, are_missing_down })
 }
 
-/// Waits until all voters of a starting etcd answer, and returns their names and connections.
+/// Waits until a starting etcd answers at all voters and all named addresses, and returns the voters' names and connections.
 pub(super) async fn all_voters(etcd: &ApiCluster) -> Result<Vec<(String, ApiCluster)>, CommandError> {
     let cluster_id = etcd.header().await?.cluster_id;
     let began = Instant::now();
     loop {
         let voters = survey(etcd, cluster_id).await?;
-        let Some(missing) = voters.describe_missing() else { return Ok(voters.answering) };
+        let cause = if let Some(missing) = voters.describe_missing() {
+            format!("these members of etcd do not answer: {missing}. {FIND_OR_REMOVE}")
+        } else if let Some(url) = first_outsider(etcd, cluster_id).await {
+            format!(
+                "{url} is down, or a cluster of its own. Give each restore the --initial-cluster of all members, and name \
+                 each member once in --etcd-endpoints"
+            )
+        } else {
+            return Ok(voters.answering);
+        };
+
         if began.elapsed() >= etcd.timeout {
-            return Err(CommandError::ConditionFailed(format!(
-                "these members of etcd do not answer: {missing}. {FIND_OR_REMOVE}"
-            )));
+            return Err(CommandError::ConditionFailed(cause));
         }
         sleep(SURVEY_EVERY).await;
     }
+}
+
+/// Finds a named address that is no further member of the cluster. Separate restores with default flags get equal ids.
+async fn first_outsider(etcd: &ApiCluster, cluster_id: u64) -> Option<&String> {
+    let states = join_all(etcd.urls.iter().map(|url| probe(etcd, cluster_id, url))).await;
+    let is_further_member =
+        |at: usize| matches!(states[at], AddressState::Member(_)) && !states[..at].contains(&states[at]);
+    (0..states.len()).find(|at| !is_further_member(*at)).map(|at| &etcd.urls[at])
 }
 
 /// Finds an address of each voter that runs.
@@ -178,35 +196,51 @@ impl RunningEtcd {
         true
     }
 
+    /// Lets each member report writes after `sealed`. Polling would miss those just before it is killed.
+    pub(super) fn watch_writes_after(&self, sealed: Revision) {
+        for member in &self.members {
+            member.stream.add_all_keys(Revision(sealed.get() + 1));
+        }
+    }
+
     /// Waits until all members have stopped at the same time. A supervisor may start one again.
-    pub(super) async fn wait_until_stopped(self) {
+    ///
+    /// # Errors
+    /// A member has reported a write after `sealed`.
+    pub(super) async fn wait_until_stopped(self, sealed: Revision) -> Result<(), CommandError> {
         let Self { etcd, cluster_id, mut members } = self;
         let is_vacant = async |url: &str| {
             matches!(probe(&etcd, cluster_id, url).await, AddressState::Vacant | AddressState::OtherCluster)
         };
         let wait_for_one = async |RunningMember { name, url, stream }: &mut RunningMember| {
             let mut stopping = std::pin::pin!(async {
-                while stream.next().await.is_ok() {}
+                while let Ok(news) = stream.next().await {
+                    if news.has_change_after(sealed) {
+                        return Err(CommandError::ConditionFailed(WRITTEN_AFTER_SEAL.into()));
+                    }
+                }
                 while !is_vacant(url).await {
                     sleep(PROBE_EVERY).await;
                 }
+                Ok(())
             });
-            if timeout(REMINDER_AFTER, &mut stopping).await.is_err() {
-                eprintln!(
-                    "waiting until etcd's member {name} at {url} has stopped, and its machine refuses connections"
-                );
-                stopping.await;
+            if let Ok(stopped) = timeout(REMINDER_AFTER, &mut stopping).await {
+                return stopped;
             }
+            eprintln!(
+                "waiting until etcd's member {name} at {url} has stopped, and its machine refuses connections"
+            );
+            stopping.await
         };
 
         loop {
-            join_all(members.iter_mut().map(&wait_for_one)).await;
+            try_join_all(members.iter_mut().map(&wait_for_one)).await?;
             if join_all(members.iter().map(|member| is_vacant(&member.url)))
                 .await
                 .into_iter()
                 .all(|is_vacant| is_vacant)
             {
-                return;
+                return Ok(());
             }
         }
     }

@@ -51,7 +51,7 @@ pub async fn run(common: &CommonArgs, verb: EtcdVerb) -> ExitResult {
         }
         EtcdVerb::Verify { sources, etcd, way_back: true, .. } => {
             let etcd = etcd.etcd_endpoints.is_some().then(|| ApiCluster::etcd(common, &etcd)).transpose()?;
-            Box::pin(verify::export::run(common, open(&sources, &std::env::temp_dir()), etcd)).await?;
+            Box::pin(verify::export::run(common, &sources, etcd)).await?;
         }
         EtcdVerb::Verify { sources, etcd, skip_history, whole_history, way_back: false } => {
             let source = if sources.is_empty() {

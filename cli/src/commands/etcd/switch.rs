@@ -173,14 +173,14 @@ async fn stop_etcd(
         return Err(run.go_back(alarm, error).await);
     }
 
+    members.watch_writes_after(run.applied);
     eprintln!("Oarlock has all of etcd's data, up to revision {}", run.applied);
     let stopping = async {
         match &args.stop_etcd {
             Some(command) => run_stop_command(command, &members).await?,
             None => eprintln!("stop all members of etcd now"),
         }
-        members.wait_until_stopped().await;
-        Ok(())
+        members.wait_until_stopped(run.applied).await
     };
     let stopped = tokio::select! {
         stopped = stopping => stopped,

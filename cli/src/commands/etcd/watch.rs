@@ -40,6 +40,18 @@ pub(super) enum WatchNews {
     Progress(Revision),
 }
 
+impl WatchNews {
+    /// Returns true if it reports a change after `revision`.
+    pub(super) fn has_change_after(&self, revision: Revision) -> bool {
+        match self {
+            Self::Events(events) => {
+                events.iter().any(|event| revision_of(revision_of_event(event)) > revision)
+            }
+            Self::Progress(_) => false,
+        }
+    }
+}
+
 /// A watch through etcd's API, on a stream of its own.
 pub(super) struct ApiWatch {
     cluster: ApiCluster,
@@ -54,16 +66,7 @@ impl ApiWatch {
     pub(super) async fn of_all_keys(cluster: &ApiCluster, from: Revision, prev_kv: bool) -> CallResult<Self> {
         // A read renews an expired login, and finds a member that works.
         cluster.header().await?;
-        let start_revision = from.get().cast_signed();
-        let create = WatchCreateRequest {
-            key: ZERO_BYTE,
-            range_end: ZERO_BYTE,
-            start_revision,
-            prev_kv,
-            fragment: true,
-            ..Default::default()
-        };
-        Self::open(cluster, create, true).await
+        Self::open(cluster, WatchCreateRequest { prev_kv, ..all_keys_from(from) }, true).await
     }
 
     /// Opens a stream that lasts as long as the member serves any.
@@ -76,6 +79,11 @@ impl ApiWatch {
         send(&requests, RequestUnion::CreateRequest(create));
         let responses = cluster.open_stream("/etcdserverpb.Watch/Watch", sent.boxed(), needs_leader).await?;
         Ok(Self { cluster: cluster.clone(), requests, responses, unfinished: Vec::new() })
+    }
+
+    /// Adds a watch of all keys to an [`idle`](Self::idle) stream.
+    pub(super) fn add_all_keys(&self, from: Revision) {
+        send(&self.requests, RequestUnion::CreateRequest(all_keys_from(from)));
     }
 
     pub(super) fn request_progress(&self) {
@@ -115,6 +123,16 @@ impl ApiWatch {
             return Err(Status::unavailable(format!("the watch was cancelled: {}", response.cancel_reason)));
         }
         Ok(response)
+    }
+}
+
+fn all_keys_from(from: Revision) -> WatchCreateRequest {
+    WatchCreateRequest {
+        key: ZERO_BYTE,
+        range_end: ZERO_BYTE,
+        start_revision: from.get().cast_signed(),
+        fragment: true,
+        ..Default::default()
     }
 }
 

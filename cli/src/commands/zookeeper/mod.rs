@@ -11,13 +11,14 @@ mod verify;
 
 use crate::args::{CommonArgs, ZooKeeperFilesArgs, ZooKeeperVerb};
 use crate::commands::etcd::with_advice;
-use crate::commands::way_back::{check_oarlock_stopped, check_stopped};
+use crate::commands::way_back::{VerifiedMark, check_oarlock_stopped, check_stopped};
 use crate::error::{CommandError, ExitResult};
 use bytes::Bytes;
 use connection::ZnodeServer;
 use indicatif::{ProgressBar, ProgressStyle};
 use oarlock_types::tree::{acl, path};
 use oarlock_zookeeper_files::{AcceptedDoubts, LoadedEnsemble, PersistedZnode, ReadEvent};
+use std::path::Path;
 use std::process::ExitCode;
 
 /// ZooKeeper's own subtree. Only two of its ACLs are moved, because its `config` names the old servers.
@@ -34,11 +35,12 @@ pub async fn run(common: &CommonArgs, verb: ZooKeeperVerb) -> ExitResult {
     match verb {
         ZooKeeperVerb::Import { files, to, settings } => import::run(common, &files, &to, &settings)?,
         ZooKeeperVerb::Verify { files, server, way_back: true, .. } if server.is_empty() => {
-            let [export] = &files.directories[..] else {
-                return Err(CommandError::Usage("--way-back takes one directory, that of the export".into()));
-            };
+            let export = export_directory(&files)?;
+            let mark = VerifiedMark::of(export);
+            mark.remove()?;
             let checked = handover::check_export_is_final(common, export).await;
             checked.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
+            mark.write()?;
         }
         ZooKeeperVerb::Verify {
             files,
@@ -60,6 +62,7 @@ pub async fn run(common: &CommonArgs, verb: ZooKeeperVerb) -> ExitResult {
 
             if way_back {
                 check_oarlock_stopped(common, &[]).await.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
+                VerifiedMark::of(export_directory(&files)?).require("oarlock zookeeper freeze")?;
                 verify::run(common, &files, &servers)
                     .await
                     .map_err(|error| with_advice(error, COPY_AGAIN))?;
@@ -73,10 +76,18 @@ pub async fn run(common: &CommonArgs, verb: ZooKeeperVerb) -> ExitResult {
         }
         ZooKeeperVerb::Freeze { undo } => super::etcd::freeze_oarlock(common, undo).await?,
         ZooKeeperVerb::Export { snapshot, to, drop_unsupported } => {
+            VerifiedMark::of(&to).remove()?;
             export::run(common, &snapshot, &to, drop_unsupported)?
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn export_directory(files: &ZooKeeperFilesArgs) -> Result<&Path, CommandError> {
+    match &files.directories[..] {
+        [export] => Ok(export),
+        _ => Err(CommandError::Usage("--way-back takes one directory, that of the export".into())),
+    }
 }
 
 /// Reads ZooKeeper's files, and shows the progress.

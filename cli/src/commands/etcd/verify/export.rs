@@ -6,17 +6,18 @@
 //! | compared with the export | must hold besides |
 //! | --- | --- |
 //! | Oarlock, just before it stops | it is frozen |
-//! | each member of the new etcd, before clients get there | Oarlock has stopped, which the first half has allowed |
+//! | each member of the new etcd, before clients get there | Oarlock has stopped, and the first half has passed |
 
 use super::{DifferenceList, EtcdComparison, VerifiedSource, is_unlisted};
 use crate::args::CommonArgs;
 use crate::commands::etcd::advice::with_advice;
 use crate::commands::etcd::connection::ApiCluster;
-use crate::commands::etcd::{freeze, members};
-use crate::commands::way_back::check_oarlock_stopped;
+use crate::commands::etcd::{freeze, members, open};
+use crate::commands::way_back::{VerifiedMark, check_oarlock_stopped};
 use crate::error::CommandError;
 use oarlock_etcd_files::{EtcdDatabase, RowChange};
 use oarlock_types::Revision;
+use std::path::PathBuf;
 
 const EXPORT_AGAIN: &str = "Do not stop Oarlock, and send no clients to etcd. To go on, delete the export, and begin again \
     with `oarlock etcd freeze --oarlock`. To stay with Oarlock, add --undo";
@@ -26,17 +27,27 @@ const RESTORE_AGAIN: &str = "Send no clients to etcd yet. Start all its members 
 /// Compares an export with Oarlock, or with `etcd` if that is named.
 pub(in crate::commands::etcd) async fn run(
     common: &CommonArgs,
-    export: Result<EtcdDatabase, CommandError>,
+    files: &[PathBuf],
     etcd: Option<ApiCluster>,
 ) -> Result<(), CommandError> {
-    let export = export.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
+    let [file] = files else {
+        return Err(CommandError::Usage("--way-back takes one file, the export".into()));
+    };
+    let mark = VerifiedMark::of(file);
+    if etcd.is_none() {
+        mark.remove()?;
+    }
+
+    let export = open(files, &std::env::temp_dir()).map_err(|error| with_advice(error, EXPORT_AGAIN))?;
     let source = VerifiedSource::File(Box::new(export));
     let Some(etcd) = etcd else {
-        return compare_with_oarlock(common, &source).await.map_err(|error| with_advice(error, EXPORT_AGAIN));
+        compare_with_oarlock(common, &source).await.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
+        return mark.write();
     };
 
     let stopped = check_oarlock_stopped(common, &etcd.urls).await;
     stopped.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
+    mark.require("oarlock etcd freeze --oarlock")?;
     compare_with_etcd(common, &source, etcd).await.map_err(|error| with_advice(error, RESTORE_AGAIN))
 }
 
