@@ -289,9 +289,9 @@ impl HoldKeeper {
             self.told.contains(&process.id) || (request.has_reached(process) && !is_in_doubt)
         };
         // A command that ignores the signal may have begun to do so in order to clean up.
-        let has_no_caretaker =
-            |root: &ListedProcess| !is_aware(root) && !(root.id == self.command && request.was_sent_to(root));
-        let due = branches.iter().filter(|branch| is_last_call || has_no_caretaker(&branch[0]));
+        let has_caretaker =
+            |root: &ListedProcess| is_aware(root) || (root.id == self.command && request.was_sent_to(root));
+        let due = branches.iter().filter(|branch| is_last_call || !has_caretaker(&branch[0]));
         let unaware: Vec<&ListedProcess> = due.flatten().filter(|process| !is_aware(process)).collect();
 
         if !unaware.is_empty() {

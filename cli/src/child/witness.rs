@@ -20,6 +20,7 @@ const PROCESS_NAME: &std::ffi::CStr = c"signal-witness";
 const STOP_REQUESTS: [Signal; 3] = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT];
 
 /// The two processes after [`split`].
+#[allow(clippy::large_enum_variant, reason = "a process has only one, for a moment")]
 pub(super) enum ForkedRole {
     Witness(WitnessProcess),
     Keeper(SignalWitness),

@@ -142,7 +142,9 @@ impl RegisterCall {
                     return Ok((revision, RegistrationStatus::Replaced));
                 }
                 (None, _, Some(state)) => {
-                    if is_deregistered(door, &self.key, &self.registrant, state, revision).await? {
+                    let is_removed =
+                        is_deregistered(door, &self.key, &self.registrant, state, revision).await?;
+                    if is_removed {
                         return Ok((revision, RegistrationStatus::Deregistered));
                     }
                 }
