@@ -154,25 +154,28 @@ async fn process_item(
     feeding.abort();
     let (id, attempt) = (claim.id().to_owned(), claim.attempt());
     let is_cut_off = matches!(ended, CommandEnd::CutOff(_));
-    let (code, became) = match ended {
+    let (code, finished) = match ended {
         CommandEnd::Lost(_) => return ended.code(session),
         // Another attempt would be cut off as well, and would repeat the rest of the work.
-        CommandEnd::Done(0) | CommandEnd::CutOff(0) => {
-            claim.complete().await?;
-            (0, "completed")
-        }
+        CommandEnd::Done(0) | CommandEnd::CutOff(0) => (0, claim.complete().await.map(|()| "completed")),
         CommandEnd::Done(code) | CommandEnd::CutOff(code) if !stop.is_requested() => {
             let reason = format!("the command ended with exit code {code}");
-            match claim.fail_for(&reason, args.pause).await? {
-                Fate::Again => (code, "again"),
-                Fate::Dead => (code, "dead"),
-            }
+            let fate = claim.fail_for(&reason, args.pause).await;
+            (code, fate.map(|fate| if fate == Fate::Dead { "dead" } else { "again" }))
         }
         // A signal to end may have reached the command, too.
         CommandEnd::Done(code) | CommandEnd::CutOff(code) | CommandEnd::Interrupted(code) => {
-            claim.release().await?;
-            (code, "given back")
+            (code, claim.release().await.map(|()| "given back"))
         }
+    };
+    let goes_on = args.count == 0 && !stop.is_requested();
+    let became = match finished {
+        // The client sends the result until the cluster is back. Closing the session would have the item done twice.
+        Err(error) if goes_on && error.is_passing() && !error.is_rewound() => {
+            eprintln!("warning: the result of {id} is not recorded yet: {error}");
+            "pending"
+        }
+        finished => finished?,
     };
     if common.is_json() {
         let mut result = json!({ "item": id, "attempt": attempt, "exit_code": code, "became": became });

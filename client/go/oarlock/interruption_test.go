@@ -175,8 +175,9 @@ func TestCallsDuringAnOutageTellTheTruth(t *testing.T) {
 	calls.Wait()
 	client.reconnect()
 	for _, r := range trials {
-		// Only the setters promise to continue in the background, and a revision may be covered without the client.
-		if errors.Is(r.err, oarlock.ErrUnknown) && !strings.Contains(r.method, ".Set") && r.method != "Client.WaitUntilCovered" {
+		// Only the setters and Complete promise to continue in the background, and a revision may be covered without the client.
+		continues := strings.Contains(r.method, ".Set") || r.method == "QueueItem.Complete"
+		if errors.Is(r.err, oarlock.ErrUnknown) && !continues && r.method != "Client.WaitUntilCovered" {
 			t.Errorf("%s has sent nothing, but returns: %v", r.name, r.err)
 		}
 	}

@@ -4,7 +4,10 @@ import (
 	"context"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
@@ -28,6 +31,8 @@ type QueueItem struct {
 	claim   itemClaim
 	ended   sync.Once
 	failure *Error
+	// completion is the latest Complete if that got no answer, and otherwise nil.
+	completion atomic.Pointer[pb.FinishItemRequest_Complete]
 }
 
 var _ Hold = (*QueueItem)(nil)
@@ -35,12 +40,39 @@ var _ Hold = (*QueueItem)(nil)
 // Complete removes the item, and executes the operations in the same transaction. So they happen exactly once. They cannot
 // put an item into the same queue.
 //
-// After [ErrNotProposed] or [ErrUnknown], call Complete again: the claim outlasts an outage, and Release would have the work done twice.
+// If an outage or the context ends the call, the error is [ErrUnknown]. Release then goes on completing the item, because the claim
+// outlasts an outage, and another worker would do the work again.
 func (i *QueueItem) Complete(ctx context.Context, ops ...Op) error {
+	completion := &pb.FinishItemRequest_Complete{Ops: Txn{Then: ops}.encode().GetThen()}
+	_, failure := i.finish(ctx, i.completeRequest(completion))
+	if failure != nil && (failure.temporary() || failure.interrupted != nil) {
+		// The program may reuse the buffers of the operations.
+		i.completion.Store(proto.CloneOf(completion))
+		return failure.continuing()
+	}
+	return failure.orNil()
+}
+
+func (i *QueueItem) completeRequest(completion *pb.FinishItemRequest_Complete) *pb.FinishItemRequest {
 	request := i.claim.finishRequest()
-	request.How = &pb.FinishItemRequest_Complete_{Complete: &pb.FinishItemRequest_Complete{Ops: Txn{Then: ops}.encode().GetThen()}}
-	_, err := i.finish(ctx, request)
-	return err
+	request.How = &pb.FinishItemRequest_Complete_{Complete: completion}
+	return request
+}
+
+// resumeCompletion repeats a Complete that got no answer, until there is one or the session has ended. It reports whether the item is
+// completed. The claim is the guard, so the operations happen at most once.
+func (i *QueueItem) resumeCompletion() bool {
+	completion := i.completion.Load()
+	s := i.session
+	for completion != nil && s.ctx.Err() == nil {
+		_, err := i.send(s.ctx, i.completeRequest(completion))
+		if err == nil || !err.temporary() {
+			return err == nil
+		}
+		s.client.warnOfRetry("oarlock: cannot complete an item; trying again", "key", i.claim.queue.key(queueItems, i.ID), "error", err.Message)
+		s.client.sleep(s.ctx, retryPause)
+	}
+	return false
 }
 
 // Fail ends a failed attempt. The item keeps its position, and is tried again after the pause, which may be zero. If it has no
@@ -49,15 +81,16 @@ func (i *QueueItem) Fail(ctx context.Context, reason string, pause time.Duration
 	fail := &pb.FinishItemRequest_Fail{Reason: validText(reason, maxReasonBytes), PauseMs: wholeMilliseconds(pause), Attempts: i.claim.queue.attempts}
 	request := i.claim.finishRequest()
 	request.How = &pb.FinishItemRequest_Fail_{Fail: fail}
-	return i.finish(ctx, request)
+	isDead, failure := i.finish(ctx, request)
+	return isDead, failure.orNil()
 }
 
 // Reject sets the item aside as dead, even if it has attempts left.
 func (i *QueueItem) Reject(ctx context.Context, reason string) error {
 	request := i.claim.finishRequest()
 	request.How = &pb.FinishItemRequest_Reject_{Reject: &pb.FinishItemRequest_Reject{Reason: validText(reason, maxReasonBytes)}}
-	_, err := i.finish(ctx, request)
-	return err
+	_, failure := i.finish(ctx, request)
+	return failure.orNil()
 }
 
 // validText cuts a text, and removes what is not UTF-8.
@@ -65,30 +98,37 @@ func validText(text string, maxBytes int) string {
 	return strings.ToValidUTF8(text[:min(len(text), maxBytes)], "")
 }
 
-func (i *QueueItem) finish(ctx context.Context, request *pb.FinishItemRequest) (isDead bool, err error) {
+func (i *QueueItem) finish(ctx context.Context, request *pb.FinishItemRequest) (isDead bool, failure *Error) {
+	i.completion.Store(nil)
+	if isDead, failure = i.send(ctx, request); failure != nil {
+		return false, failure
+	}
+	i.end(func() *Error { return nil })
+	return isDead, nil
+}
+
+func (i *QueueItem) send(ctx context.Context, request *pb.FinishItemRequest) (isDead bool, failure *Error) {
 	response := new(pb.FinishItemResponse)
-	var failure *Error
 	if i.claim.needsFallback() {
 		failure = i.finishAsKeys(ctx, request, response)
 	} else {
 		opts := []WriteOption{WithGuard(i)}
 		failure = i.session.client.writeWith(ctx, pb.Queues_Finish_FullMethodName, request, request.Options, response, opts)
 	}
-	if failure != nil {
-		return false, failure
-	}
-	i.end(func() *Error { return nil })
-	return response.GetDead(), nil
+	return response.GetDead(), failure
 }
 
-// Release returns the item as if it had not been claimed, so the attempt does not count. Otherwise it is like [Lock.Release].
+// Release returns the item as if it had not been claimed, so the attempt does not count. After a [QueueItem.Complete] that has
+// failed with [ErrUnknown], it completes the item instead. Otherwise it is like [Lock.Release].
 func (i *QueueItem) Release() error {
 	c := i.session.client
 	return i.end(func() *Error {
 		released := make(chan struct{})
 		c.cleanUp(func() {
 			defer close(released)
-			i.claim.release()
+			if !i.resumeCompletion() {
+				i.claim.release()
+			}
 		})
 		select {
 		case <-released:

@@ -20,7 +20,7 @@ import (
 // queueTests also run against the previous release.
 var queueTests = map[string]func(*testing.T, *oarlocktest.Cluster, *oarlock.Client){
 	"command line": testQueueWithTheCommandLine, "failures": testFailedItems, "workers": testWorkersCompleteEachItemOnce,
-	"long head": testItemBehindManyClaims, "lost response": testClaimWithALostResponse,
+	"long head": testItemBehindManyClaims, "lost response": testClaimWithALostResponse, "outage": testCompletionThroughAnOutage,
 }
 
 func TestQueue(t *testing.T) { runOnOneCluster(t, queueTests) }
@@ -99,6 +99,24 @@ func testWorkersCompleteEachItemOnce(t *testing.T, _ *oarlocktest.Cluster, clien
 	}
 	workers.Wait()
 	wantEqual(t, must(client.Query(t.Context(), oarlock.Query{Key: "/done/", Prefix: true, CountOnly: true})).Count, workerCount*itemsEach)
+}
+
+func testCompletionThroughAnOutage(t *testing.T, cluster *oarlocktest.Cluster, client *oarlock.Client) {
+	must(client.Queue("/outage").Put(t.Context(), nil))
+	worker := newTestClient(t, cluster.Endpoint, oarlock.Config{})
+	item := must(worker.Queue("/outage").Claim(t.Context()))
+
+	worker.cutOff()
+	limited, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	err := item.Complete(limited, oarlock.OpPut("/outage-result", []byte("done")))
+	worker.reconnect()
+	item.Release() // continues in the background after an error, and Shutdown waits for that
+	wantError(t, worker.Shutdown(t.Context()), nil)
+
+	wantEqual(t, must(client.Queue("/outage").Stats(t.Context())), oarlock.QueueStats{})
+	wantEqual(t, string(must(client.Get(t.Context(), "/outage-result")).Value), "done")
+	wantError(t, err, oarlock.ErrUnknown)
 }
 
 func testItemBehindManyClaims(t *testing.T, _ *oarlocktest.Cluster, client *oarlock.Client) {
