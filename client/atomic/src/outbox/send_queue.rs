@@ -158,7 +158,9 @@ impl SendQueue {
         if self.in_flight > 0 {
             return None;
         }
-        let batch: Vec<Attempt> = std::iter::from_fn(|| self.next_attempt()).collect();
+        let mut batch: Vec<Attempt> = std::iter::from_fn(|| self.next_attempt()).collect();
+        // A broker may work through a batch in order, and a retry is likely to fail again.
+        batch.sort_by_key(|attempt| attempt.is_retry);
         (!batch.is_empty()).then_some(batch)
     }
 

@@ -9,6 +9,7 @@ use crate::checks::session_not_early::Promise;
 use crate::history::ClientOperation;
 use crate::watch_record::WatchRecord;
 use oarlock_node::request::{MemberReply, MemberRequest, Refusal, RequestResult as Answered};
+use oarlock_types::ReleaseLevel;
 use std::collections::BTreeMap;
 
 /// Part of the simulated world that a client may use while it acts.
@@ -17,6 +18,8 @@ pub struct ClientContext<'w> {
     pub now: Time,
     /// Estimate of the log time, once every running member has one.
     pub log_time_ms: Option<u64>,
+    /// Release level of the cluster.
+    pub level: ReleaseLevel,
     /// Members that the client knows.
     pub nodes: &'w [u64],
     /// Kinds of writes in this run.

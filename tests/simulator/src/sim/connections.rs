@@ -93,6 +93,7 @@ impl World {
         let mut context = ClientContext {
             now,
             log_time_ms,
+            level: self.level,
             nodes: &nodes,
             write_mix: &self.settings.write_mix,
             history: &mut self.history,

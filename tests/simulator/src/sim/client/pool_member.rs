@@ -10,7 +10,7 @@ use oarlock_types::command::{Guard, QueryReply, TokenScope};
 use oarlock_types::pool::{
     PoolJoin, PoolOp, PoolQuery, PoolRejection, PoolReply, PoolState, ShardInfo, ShardPrimary, ShardToken,
 };
-use oarlock_types::{Command, Query, Rejection, SessionId};
+use oarlock_types::{Command, Gate, Query, Rejection, SessionId};
 
 /// Name of the pool.
 pub(super) const POOL: Bytes = Bytes::from_static(b"pool");
@@ -107,8 +107,10 @@ impl SimulatedClient {
                 let shards = vec![self.chance.pick(&self.pool.tokens).clone()];
                 self.ask_as_member(context, PoolOp::Release { pool: POOL, instance, session, shards });
             }
-            5 => self.ask_as_member(context, PoolOp::Depart { pool: POOL, instance, session }),
-            6..12 => self.pool.stalled_until = context.now + self.chance.between(200, 2_500) * MS,
+            5 if context.level.allows(Gate::Departures) => {
+                self.ask_as_member(context, PoolOp::Depart { pool: POOL, instance, session });
+            }
+            5..12 => self.pool.stalled_until = context.now + self.chance.between(200, 2_500) * MS,
             _ if context.now < self.pool.stalled_until => {}
             _ => self.answer_handoffs(context, state, &instance, session),
         }
