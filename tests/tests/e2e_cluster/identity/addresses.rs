@@ -146,6 +146,8 @@ async fn a_directory_from_before_the_others_moved_is_replaced() {
         let url = format!("http://127.0.0.1:{}", member.options.peer_port);
         at(member).retry(&["member", "update", member.name(), "--peer-urls", &url]).await;
     }
+    // A member writes its commit index with the next entry. Without it, n1 would restart with the old address of n2.
+    at(&cluster.members[0]).retry(&["put", "/k", "kept"]).await;
     for member in &mut cluster.members[..2] {
         member.options.flags = vec![DEFAULT_ELECTIONS.to_owned()];
         restart_and_serve(member).await;
