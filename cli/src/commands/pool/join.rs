@@ -96,7 +96,8 @@ async fn run_with_command(
                     owned.update(&assignment);
                     // The keeper must know the time limit before the command works on its first shard.
                     if was_idle && !owned.is_empty() {
-                        let (bound, shards) = (valid.clone(), owned.clone());
+                        let bound = valid.clone();
+                        let shards = owned.clone();
                         running.while_valid(move || (!shards.is_empty()).then(|| bound.valid_for()));
                     }
                     write_assignment(&mut input, &assignment).await;
