@@ -2,6 +2,7 @@
 
 use super::frame::{FRAME_BYTES, PreviousRecords, events_frame};
 use super::hub::{AddressedFrame, DELIVERIES_PER_ENTRY, Hub};
+use super::large_revisions::wants_same_events;
 use super::subscription::{WatchState, event_bytes, frame_bytes};
 use super::{StateReader, WatchId};
 use crate::request::{Refusal, WatchFrame, WatchSpec};
@@ -19,6 +20,8 @@ const LOOK_BYTES: usize = 1 << 10;
 /// Cost of checking whether a span of keys has changed. The check may have to visit a thousand keys, even if it finds
 /// nothing.
 const SPAN_LOOK_BYTES: usize = 64 << 10;
+/// Number of queued watches that are examined for skipping a page which another one has read.
+const SKIPPING_WATCHES_MAX: usize = 1_024;
 
 /// Events for a watch that is behind.
 struct EventPage {
@@ -155,7 +158,7 @@ impl Hub {
     ) -> usize {
         let read = match self.recent_page(id, next) {
             Some(page) => Ok(page),
-            None => self.history_page(id, next, source),
+            None => self.history_page(id, next, source).inspect(|page| self.share_empty_page(id, next, page)),
         };
         let page = match read {
             Ok(page) => page,
@@ -176,6 +179,28 @@ impl Hub {
             EventPageEnd::TurnOver => self.queue.push_back(id),
         }
         examined + previous.bytes
+    }
+
+    /// Lets equal watches skip a full page of history in which `reader` has found no events. Otherwise each watch of a
+    /// fleet would read the whole history, and as they take turns, none would get an event before all have done that.
+    fn share_empty_page(&mut self, reader: WatchId, from: Revision, page: &EventPage) {
+        if page.is_large || !page.events.is_empty() || page.through >= self.through {
+            return;
+        }
+        // A watch ignores the events before its start, which another one may want.
+        let Some(reader) = self.watches.get(&reader).filter(|reader| reader.start <= from) else { return };
+        let spec = reader.spec.clone();
+
+        for id in self.queue.iter().take(SKIPPING_WATCHES_MAX) {
+            if let Some(watch) = self.watches.get_mut(id)
+                && let WatchState::Behind(next) = watch.state
+                && (from..=page.through).contains(&next)
+                && wants_same_events(&watch.spec, &spec)
+                && !self.large_revisions.is_for(*id)
+            {
+                watch.state = WatchState::Behind(page.through.next());
+            }
+        }
     }
 
     /// Sends a page in frames, as long as there is credit and room. Returns the revision from which the watch

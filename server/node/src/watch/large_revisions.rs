@@ -56,7 +56,8 @@ impl RevisionCollector {
     }
 }
 
-fn wants_same_events(first: &WatchSpec, second: &WatchSpec) -> bool {
+/// Returns whether two watches differ at most in their start.
+pub(super) fn wants_same_events(first: &WatchSpec, second: &WatchSpec) -> bool {
     *first == WatchSpec { start: first.start, ..second.clone() }
 }
 

@@ -175,3 +175,22 @@ fn requests_for_progress_queue_nothing_for_a_client_that_does_not_read() {
     world.catch_up();
     assert_eq!(world.texts(1), ["progress 1"]);
 }
+
+#[test]
+fn equal_watches_search_the_history_together() {
+    let mut world = TestHub::new(HubOptions { recent_bytes: 0, ..KEEP_ALL });
+    for key in ["x"; 50].into_iter().chain(["b"]).chain(["x"; 50]).chain(["a", "x"]) {
+        world.apply(vec![put(key, &"v".repeat(200))]);
+    }
+    for tag in 1..=100 {
+        world.watch(tag, spec(span("a", "b"), 1));
+    }
+    world.watch(101, spec(span("a", "c"), 1));
+
+    let source = QueryCounter(world.state.source(), Cell::new(0));
+    while world.hub.catch_up(1 << 20, &source, &mut world.out) {}
+    let queries = source.1.get();
+    assert!(queries < 500, "{queries} queries");
+    assert!((1..=100).all(|tag| world.events(tag).len() == 1));
+    assert_eq!(world.events(101).len(), 2);
+}
