@@ -7,6 +7,7 @@ use crate::keys::StoredSpan;
 use crate::lock::execute::check_name;
 use crate::lock::records::{ClaimPosition, ClaimRecord, LockRecord};
 use crate::lock::{layout, session_end, store, wait_for};
+use crate::read_ahead::{READ_AHEAD_NAMES_MIN, ReadAheadView};
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::Rejection;
@@ -152,9 +153,15 @@ fn of_session(view: &dyn View, session: SessionId, request: Option<u64>) -> Resu
     if view.get(&keys::session(session)).is_none() {
         return Err(Rejection::SessionNotFound { session });
     }
+
+    // Each lock needs a scan and a lookup, which would both search every table on disk.
+    let names = attached_keys(view, session, Keyspace::Lock);
+    let read_ahead = ReadAheadView::new(view);
+    let view = if names.len() >= READ_AHEAD_NAMES_MIN { &read_ahead } else { view };
+
     let mut collector = ClaimCollector { bytes: 0, more: false };
     let (mut holds, mut waits) = (Vec::new(), Vec::new());
-    for name in attached_keys(view, session, Keyspace::Lock) {
+    for name in names {
         if collector.more {
             break;
         }

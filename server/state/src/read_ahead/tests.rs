@@ -5,14 +5,16 @@ use crate::keys::Space;
 use crate::machine::write_weight::WriteWeighing;
 use crate::record_head::OmittedValue;
 use crate::{Machine, MemoryView};
-use oarlock_types::command::{KvOp, KvPut, KvTxn, OpenSession};
-use oarlock_types::lock::{Acquire, LockClaim, LockKind, LockMode, LockOp, LockSpec};
+use oarlock_types::command::{KvOp, KvPut, KvTxn, OpenSession, QueryReply};
+use oarlock_types::lock::{Acquire, LockClaim, LockKind, LockMode, LockOp, LockQuery, LockReply, LockSpec};
 use oarlock_types::tree::{CreateZnode, TreeOp, ZnodeKind, acl};
 use oarlock_types::{
-    Caller, Command, EntryBody, EntryStamp, LogEntry, Proposal, ProposalId, ReleaseLevel, SessionId, Term,
+    Caller, Command, EntryBody, EntryStamp, LogEntry, Proposal, ProposalId, Query, ReleaseLevel, SessionId,
+    Term,
 };
 
 const SESSION: SessionId = SessionId(1);
+const NAMES: usize = 1_000;
 /// Value that a [`SeekCounter`] omits.
 const OMITTED: &[u8] = b"omitted";
 
@@ -178,25 +180,44 @@ fn acquire(name: Bytes) -> Command {
     }))
 }
 
+/// Returns a state whose session has [`NAMES`] keys, znodes or locks.
+fn full_session(attach: fn(Bytes) -> Command) -> (Machine, SeekCounter) {
+    let mut stored = SeekCounter::default();
+    let mut machine = Machine::load(&stored).expect("an empty view is a fresh machine");
+    let open = OpenSession {
+        id: SESSION,
+        secret: [0; 16],
+        timeout_ms: 9_000,
+        principal: String::new(),
+        is_lease: false,
+    };
+    let start = [Command::RaiseReleaseLevel { level: ReleaseLevel::KNOWN }, Command::OpenSession(open)];
+    let attachments = (0..NAMES).map(|number| attach(format!("/{number:04}").into()));
+    run(&mut machine, &mut stored, start.into_iter().chain(attachments));
+    (machine, stored)
+}
+
+#[test]
+fn the_claims_of_a_session_are_listed_with_few_seeks() {
+    let (machine, stored) = full_session(acquire);
+    for request in [None, Some(1)] {
+        stored.seeks.set(0);
+        let reply = machine.read(&stored, &Query::Lock(LockQuery::OfSession { session: SESSION, request }));
+        let Ok(QueryReply::Lock(LockReply::OfSession { claims, more: false })) = reply else {
+            panic!("{reply:?}")
+        };
+        let names = (0..NAMES).map(|number| format!("/{number:04}"));
+        assert!(claims.iter().map(|(name, _)| name.clone()).eq(names));
+        assert!(stored.seeks.get() < NAMES / 10, "{} seeks", stored.seeks.get());
+    }
+}
+
 #[test]
 fn the_end_of_a_session_and_its_weighing_need_few_seeks() {
-    const NAMES: usize = 1_000;
     // The weighing of a lock scans for its claims, which may be many.
     let kinds = [(put as fn(Bytes) -> Command, 1, 0), (create, 2, 0), (acquire, 1, NAMES)];
     for (kind, (attach, events_each, weighing_scans)) in kinds.into_iter().enumerate() {
-        let mut stored = SeekCounter::default();
-        let mut machine = Machine::load(&stored).expect("an empty view is a fresh machine");
-        let open = OpenSession {
-            id: SESSION,
-            secret: [0; 16],
-            timeout_ms: 9_000,
-            principal: String::new(),
-            is_lease: false,
-        };
-        let start = [Command::RaiseReleaseLevel { level: ReleaseLevel::KNOWN }, Command::OpenSession(open)];
-        let attachments = (0..NAMES).map(|number| attach(format!("/{number:04}").into()));
-        run(&mut machine, &mut stored, start.into_iter().chain(attachments));
-
+        let (mut machine, mut stored) = full_session(attach);
         let close = Command::CloseSession { session: SESSION };
         let mut weighing = WriteWeighing::new(&proposal(close.clone()));
         stored.seeks.set(0);
