@@ -271,6 +271,8 @@ impl<'p> ConnectionTask<'p> {
                     }
                 }
                 read = reader.read_buf(&mut free_input), if read_limit > 0 => match read {
+                    // Unlike after a half-close, no reply can reach the client, so its requests are given up.
+                    Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return Err(error),
                     Ok(0) | Err(_) => self.connection.finish(),
                     Ok(bytes) => self.charges.note_read(bytes),
                 },
