@@ -187,7 +187,7 @@ impl Applier {
                 Command::TouchSessions { sessions } if is_own => {
                     self.tracker.touch_applied(proposal.id.count, sessions);
                 }
-                Command::ExpireSessions { .. } if is_own => self.tracker.expiry_applied(),
+                Command::ExpireSessions { .. } if is_own => self.tracker.expiry_applied(now.mono_us),
                 _ => {}
             }
         }

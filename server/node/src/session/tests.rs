@@ -51,7 +51,7 @@ impl TestLeader {
             self.tracker.advance(self.now_us);
             while let Some(command) = self.tracker.take_due(self.now_us, |_| true) {
                 due.extend(expired_ids(Some(command)));
-                self.tracker.expiry_applied();
+                self.tracker.expiry_applied(self.now_us);
             }
         }
         due
@@ -382,10 +382,32 @@ fn an_entry_of_expiries_ends_when_it_is_full() {
         let few = expired_ids(led.tracker.take_due(led.now_us, reserve));
         assert!(!led.tracker.has_more(), "the next ones wait for these");
         assert_eq!(expired_ids(led.tracker.take_due(led.now_us, |_| true)), NOBODY);
-        led.tracker.expiry_applied();
+        led.tracker.expiry_applied(led.now_us);
         few
     };
     assert_eq!(next(3), [1, 2, 3]);
     assert_eq!(next(0), [4], "a session that fits no entry ends alone");
     assert_eq!([1_000; 4].map(|room| next(room).len()), [128, 128, 40, 0]);
+}
+
+#[test]
+fn only_the_expiry_of_a_large_session_is_followed_by_a_pause() {
+    for fits in [true, false] {
+        let mut led = TestLeader::new();
+        led.open(1, 1);
+        assert_eq!(led.run(SECOND / 10), NOBODY);
+        led.open(2, 1);
+        assert_eq!(led.run(8 * SECOND / 10), NOBODY);
+        led.now_us += SECOND / 10;
+        led.confirm();
+        led.tracker.advance(led.now_us);
+        assert_eq!(expired_ids(led.tracker.take_due(led.now_us, |_| fits)), [1]);
+
+        assert_eq!(led.run(3 * SECOND / 10), NOBODY);
+        led.tracker.expiry_applied(led.now_us);
+        if !fits {
+            assert_eq!(led.run(2 * SECOND / 10), NOBODY);
+        }
+        assert_eq!(led.run(SECOND / 10), [2]);
+    }
 }

@@ -20,6 +20,8 @@ const TOUCHES_PER_ENTRY: usize = 2_048;
 const DEADLINES_PER_ROUND: usize = 4_096;
 /// Time after which an unconfirmed expiry is proposed again, in microseconds.
 const EXPIRE_AGAIN_US: u64 = 5_000_000;
+/// Longest pause after the expiry of a large session, in microseconds.
+const EXPIRY_PAUSE_MAX_US: u64 = 500_000;
 /// Time after which an unconfirmed touch is proposed again, in microseconds.
 const TOUCH_AGAIN_US: u64 = 2_000_000;
 
@@ -63,6 +65,10 @@ pub(super) struct LeaderDeadlines {
     deadlines: Deadlines,
     /// Monotonic time at which expiries were proposed that are not applied yet.
     expiring_us: Option<u64>,
+    /// The last proposed expiry is that of a session which fits into no entry.
+    is_expiry_large: bool,
+    /// Monotonic time before which no further expiry is proposed.
+    expiries_paused_until_us: u64,
     /// More deadlines have passed than were examined.
     due_left: bool,
     pub(super) touches: Vec<SessionId>,
@@ -173,6 +179,8 @@ impl Tracker {
             confirmed: (0, 0),
             deadlines,
             expiring_us: None,
+            is_expiry_large: false,
+            expiries_paused_until_us: 0,
             due_left: false,
             touches: Vec::new(),
             acks: KeepAliveQueue::new(self.options.waiting_max),
@@ -238,10 +246,16 @@ impl Tracker {
         }
     }
 
-    /// Reports that the proposed expiries were applied. The next ones may follow.
-    pub fn expiry_applied(&mut self) {
-        if let Some(leader) = &mut self.leader {
-            leader.expiring_us = None;
+    /// Reports that the proposed expiries were applied. The next ones may follow, but after a large session only after a
+    /// pause as long as its expiry took. Otherwise followers and flushes would fall behind, and a write would wait for
+    /// several such expiries.
+    pub fn expiry_applied(&mut self, now_us: u64) {
+        if let Some(leader) = &mut self.leader
+            && let Some(proposed_us) = leader.expiring_us.take()
+            && leader.is_expiry_large
+        {
+            let took_us = now_us.saturating_sub(proposed_us);
+            leader.expiries_paused_until_us = now_us + took_us.min(EXPIRY_PAUSE_MAX_US);
         }
     }
 
@@ -309,8 +323,9 @@ impl Tracker {
         let leader = self.leader.as_mut()?;
         let open_us = leader.ready_us?;
         let is_expiring = leader.expiring_us.is_some_and(|at| at + EXPIRE_AGAIN_US > now_us);
+        let is_paused = now_us < leader.expiries_paused_until_us;
         leader.due_left = false;
-        if is_expiring || now_us.saturating_sub(leader.contact_us) > contact_max_us {
+        if is_expiring || is_paused || now_us.saturating_sub(leader.contact_us) > contact_max_us {
             return None;
         }
         if oarlock_state::planted("expire_never") {
@@ -332,6 +347,7 @@ impl Tracker {
             let is_due = session.heap_time_us <= settled_us;
             let is_full = is_due && !reserve(id);
             if is_due && (!is_full || sessions.is_empty()) {
+                leader.is_expiry_large = is_full;
                 session.begin_expiry();
                 session.heap_time_us = fair_us + EXPIRE_AGAIN_US;
                 sessions.push((id, session.last_touch));
