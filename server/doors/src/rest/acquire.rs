@@ -29,8 +29,8 @@ use oarlock_types::command::{IdempotencyKey, OpenSession, ReplyBody, shown};
 use oarlock_types::lock::{Acquire, LockEvent, LockKind, LockMode, LockOp, LockReply, LockSpec};
 use oarlock_types::{Cause, Command, Revision, SessionId};
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -85,8 +85,11 @@ pub(super) async fn acquire(
     let (responder, mut response) = oneshot::channel();
     let is_sent_away = Arc::new(AtomicBool::new(false));
     let seen_by_task = Arc::clone(&is_sent_away);
+    // This ends with the request. Otherwise the sessions of clients that have left would delay the writes of others.
+    let request = Arc::new(());
+    let interest = Arc::downgrade(&request);
     api.tasks.spawn(remote::inherit_remote(async move {
-        run(caller, &options, responder, &seen_by_task).await;
+        run(caller, &options, responder, &seen_by_task, interest).await;
         drop(charge);
     }));
     let error = tokio::select! {
@@ -106,9 +109,10 @@ async fn run(
     options: &AcquireOptions,
     mut responder: Responder,
     is_sent_away: &AtomicBool,
+    interest: Weak<()>,
 ) {
     let deadline = Instant::now() + options.wait;
-    let (session, opened, is_repeated) = match open_session(caller, options).await {
+    let (session, opened, is_repeated) = match open_session(caller, options, interest).await {
         Ok(opened) => opened,
         Err(error) => return drop(responder.send(Err(error))),
     };
@@ -139,6 +143,7 @@ async fn run(
 async fn open_session(
     caller: RestCaller,
     options: &AcquireOptions,
+    interest: Weak<()>,
 ) -> Result<(LockSession, Revision, bool), HttpApiError> {
     let AcquireOptions { name, kind, ttl, wait, lock_delay, priority, value, idempotency_key } = options;
     let secret =
@@ -162,7 +167,7 @@ async fn open_session(
         principal: String::new(),
         is_lease: false,
     });
-    let reply = caller.write(WriteRequest { idempotency, ..WriteRequest::of(open) }).await?;
+    let reply = caller.write_while(WriteRequest { idempotency, ..WriteRequest::of(open) }, interest).await?;
     let ReplyBody::SessionOpened { session: id, .. } = reply.body else { return Err(key_reused()) };
     Ok((LockSession { caller, name: name.clone(), kind: *kind, id, secret }, reply.revision, reply.repeated))
 }

@@ -39,7 +39,7 @@ use oarlock_node::request::{Consistency, MemberReply, MemberRequest, Refusal, Wr
 use oarlock_types::auth::{MissingAccess, Right};
 use oarlock_types::command::QueryReply;
 use oarlock_types::{Caller, CommandReply, Query, Rejection};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// Time for which an `Idempotency-Key` is remembered, in milliseconds: longer than any client retries.
 const RETAIN_MS: u64 = 15 * 60 * 1000;
@@ -106,20 +106,7 @@ struct RestCaller {
 
 impl RestCaller {
     async fn ask(&self, request: MemberRequest) -> Result<MemberReply, HttpApiError> {
-        self.handle.call_as(&self.caller, request).await.map_err(|refusal| match refusal {
-            // The usual message speaks of sessions and sequence numbers, which this API does not show.
-            Refusal::Unknown { after_ms } => HttpApiError::outcome_unknown(format!(
-                "no outcome within {after_ms} ms; it may have happened or may yet. Repeat the request, with the same \
-                 Idempotency-Key if it had one"
-            )),
-            // The usual message advises a grant of the role root.
-            Refusal::Rejected(Rejection::Denied(denial))
-                if matches!(denial.missing, MissingAccess::Ownership(_) | MissingAccess::Attached(Right::Read, _)) =>
-            {
-                foreign_token()
-            }
-            refusal => refusal.into(),
-        })
+        self.handle.call_as(&self.caller, request).await.map_err(error_of)
     }
 
     async fn read(&self, query: Query, consistency: Consistency) -> Result<QueryReply, HttpApiError> {
@@ -130,11 +117,45 @@ impl RestCaller {
     }
 
     async fn write(&self, write: WriteRequest) -> Result<CommandReply, HttpApiError> {
-        match self.ask(MemberRequest::Write(write)).await? {
-            MemberReply::Written(reply) if reply.key_reused => Err(key_reused()),
-            MemberReply::Written(reply) => Ok(reply),
-            _ => Err(unexpected()),
+        written(self.ask(MemberRequest::Write(write)).await?)
+    }
+
+    /// Makes a write that the member may drop before the log, once `interest` has no owner any more.
+    async fn write_while(
+        &self,
+        write: WriteRequest,
+        interest: Weak<()>,
+    ) -> Result<CommandReply, HttpApiError> {
+        let reply = self.handle.call_while(&self.caller, MemberRequest::Write(write), interest).await;
+        written(reply.map_err(error_of)?)
+    }
+}
+
+fn written(reply: MemberReply) -> Result<CommandReply, HttpApiError> {
+    match reply {
+        MemberReply::Written(reply) if reply.key_reused => Err(key_reused()),
+        MemberReply::Written(reply) => Ok(reply),
+        _ => Err(unexpected()),
+    }
+}
+
+fn error_of(refusal: Refusal) -> HttpApiError {
+    match refusal {
+        // The usual message speaks of sessions and sequence numbers, which this API does not show.
+        Refusal::Unknown { after_ms } => HttpApiError::outcome_unknown(format!(
+            "no outcome within {after_ms} ms; it may have happened or may yet. Repeat the request, with the same \
+             Idempotency-Key if it had one"
+        )),
+        // The usual message advises a grant of the role root.
+        Refusal::Rejected(Rejection::Denied(denial))
+            if matches!(
+                denial.missing,
+                MissingAccess::Ownership(_) | MissingAccess::Attached(Right::Read, _)
+            ) =>
+        {
+            foreign_token()
         }
+        refusal => refusal.into(),
     }
 }
 

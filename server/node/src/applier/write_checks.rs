@@ -213,6 +213,8 @@ fn may_be_dropped(proposal: &Proposal, origin: Origin) -> bool {
             txn.compare.iter().any(|compare| matches!(compare.range, KeyRange::Span { .. }))
         }
         Command::Txn(_) => true,
+        // Nobody would use the session.
+        Command::OpenSession(_) => proposal.request.is_none(),
         _ => false,
     }
 }

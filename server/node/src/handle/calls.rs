@@ -12,11 +12,13 @@ use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse};
 use oarlock_base::net::remote;
 use oarlock_types::Caller;
 use std::future::Future;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard, Weak};
 use tokio::sync::oneshot;
 
 /// Bits of a tag that name the slot. The queues bound the number of calls far below that.
 const SLOT_BITS: u32 = 24;
+
+type ReplyReceiver = oneshot::Receiver<(RequestResult, Charge)>;
 
 impl Handle {
     /// Makes a single request as an anonymous caller; see [`call_as`](Self::call_as).
@@ -52,11 +54,22 @@ impl Handle {
         request: MemberRequest,
         record: Option<PendingRecord>,
     ) -> impl Future<Output = RequestResult> + Send + use<> {
-        let waiting = self.begin_call(caller, request, record);
-        async move {
-            // The sender is dropped without a reply only when the member has ended.
-            waiting?.await.map_or(Err(Refusal::ShuttingDown), |(result, _charge)| result)
-        }
+        wait_for_reply(self.begin_call(caller, request, record, None))
+    }
+
+    /// Makes a request like [`call_as`](Self::call_as), which counts as cancelled once `interest` has no owner any more.
+    /// The reply still comes, so that the caller can undo a write that was executed nevertheless.
+    ///
+    /// # Errors
+    /// See [`call_as`](Self::call_as).
+    pub fn call_while(
+        &self,
+        caller: &Caller,
+        request: MemberRequest,
+        interest: Weak<()>,
+    ) -> impl Future<Output = RequestResult> + Send + use<> {
+        let record = self.shared.record(caller, None, &request);
+        wait_for_reply(self.begin_call(caller, request, record, Some(interest)))
     }
 
     fn begin_call(
@@ -64,7 +77,8 @@ impl Handle {
         caller: &Caller,
         request: MemberRequest,
         record: Option<PendingRecord>,
-    ) -> Result<oneshot::Receiver<(RequestResult, Charge)>, Refusal> {
+        interest: Option<Weak<()>>,
+    ) -> Result<ReplyReceiver, Refusal> {
         let needs_conn = matches!(
             request,
             MemberRequest::Watch(_)
@@ -81,7 +95,7 @@ impl Handle {
         let account = remote::account();
         note_user(&account, caller);
         let needs_current = *caller != Caller::Server && needs_current_member(&request);
-        let tag = self.shared.calls.insert(PendingCall { sender, account, record, needs_current });
+        let tag = self.shared.calls.insert(PendingCall { sender, account, record, needs_current, interest });
         let request = TaggedRequest::new(tag, request);
         let tenant =
             Tenant { caller, from: remote::address(), client: Origin { conn: SINGLE_CALLS, tag }.client() };
@@ -99,6 +113,11 @@ impl Handle {
     }
 }
 
+async fn wait_for_reply(waiting: Result<ReplyReceiver, Refusal>) -> RequestResult {
+    // The sender is dropped without a reply only when the member has ended.
+    waiting?.await.map_or(Err(Refusal::ShuttingDown), |(result, _charge)| result)
+}
+
 /// Single calls that wait for their replies. From its low bits up, a tag has the slot, a running number, and the
 /// socket.
 #[derive(Default)]
@@ -114,12 +133,18 @@ struct PendingCall {
     record: Option<PendingRecord>,
     /// The call is a client's, and only a current member can answer it.
     needs_current: bool,
+    /// See [`Handle::call_while`].
+    interest: Option<Weak<()>>,
 }
 
 impl PendingCall {
     /// Creates a call that is not recorded, and waits for the core's reply in any case.
     fn of(sender: oneshot::Sender<(RequestResult, Charge)>, account: ClientAccount) -> Self {
-        Self { sender, account, record: None, needs_current: false }
+        Self { sender, account, record: None, needs_current: false, interest: None }
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.sender.is_closed() || self.interest.as_ref().is_some_and(|interest| interest.strong_count() == 0)
     }
 
     fn finish(self, result: RequestResult) {
@@ -208,7 +233,7 @@ impl ReplySink for PendingCalls {
     }
 
     fn is_cancelled(&self, tag: u64) -> bool {
-        self.lock().get(tag).is_none_or(|call| call.sender.is_closed())
+        self.lock().get(tag).is_none_or(PendingCall::is_cancelled)
     }
 
     fn account(&self, tag: u64) -> Option<ClientAccount> {
@@ -224,6 +249,21 @@ impl ReplySink for PendingCalls {
 mod tests {
     use super::*;
     use crate::request::MemberReply;
+
+    #[test]
+    fn a_call_without_interest_is_cancelled_and_still_answered() {
+        let calls = PendingCalls::default();
+        let (sender, mut got) = oneshot::channel();
+        let owner = std::sync::Arc::new(());
+        let interest = Some(std::sync::Arc::downgrade(&owner));
+        let tag = calls.insert(PendingCall { interest, ..PendingCall::of(sender, ClientAccount::default()) });
+        assert!(!calls.is_cancelled(tag));
+
+        drop(owner);
+        assert!(calls.is_cancelled(tag));
+        calls.reply(tag, Ok(MemberReply::Done));
+        assert_eq!(got.try_recv().expect("replied").0, Ok(MemberReply::Done));
+    }
 
     #[test]
     fn a_slot_is_used_again_under_another_tag() {

@@ -4,11 +4,11 @@ use super::cluster::{SimulatedCluster, put, put_all, range, refusal};
 use crate::client_room::ClientRoom;
 use crate::options::CoreOptions;
 use crate::request::{Certainty, Consistency, MemberRequest, Origin, Refusal, WriteRequest};
-use oarlock_types::command::{KeyRange, KvOp, KvTxn, RangeQuery};
+use oarlock_types::command::{KeyRange, KvOp, KvTxn, OpenSession, RangeQuery};
 use oarlock_types::tree::acl::Identities;
 use oarlock_types::tree::op::ANY_VERSION;
 use oarlock_types::tree::{TreeOp, ZooKeeperOp};
-use oarlock_types::{Command, Query};
+use oarlock_types::{Command, Query, SessionId};
 use std::sync::Arc;
 
 /// Connection that has room only for small replies.
@@ -81,6 +81,24 @@ fn cancelled_requests_are_not_executed() {
         assert_eq!(refusal(cluster.reply(1, origin)), Refusal::cancelled());
     }
     assert_eq!(cluster.revision(1), revision);
+}
+
+#[test]
+fn a_session_is_not_opened_if_its_client_has_left_while_it_waited() {
+    let mut cluster = with_keys(|options| options.room = Arc::new(FixedRoom));
+    let open = Command::OpenSession(OpenSession {
+        id: SessionId(0),
+        secret: [0; 16],
+        timeout_ms: 10_000,
+        principal: String::new(),
+        is_lease: false,
+    });
+
+    // The delete is weighed first, so the opening waits behind it.
+    let [_, opening] = [delete(0), open]
+        .map(|command| cluster.ask(1, GONE, MemberRequest::Write(WriteRequest::of(command))));
+    cluster.settle();
+    assert_eq!(refusal(cluster.reply(1, opening)), Refusal::cancelled());
 }
 
 #[test]
