@@ -127,7 +127,7 @@ func nativeSessionKinds() kindTable {
 
 // endOfClaims is the end of a session that has asked for this many locks. The members' memory limits how many it got.
 func endOfClaims(count int) heavyRequest {
-	const claimsPerMiB = 268
+	const claimsPerMiB = 320
 	applyingMiB := *memoryMiB/4 - 32
 	return heavyRequest{locks: min(count, applyingMiB*claimsPerMiB)}
 }
