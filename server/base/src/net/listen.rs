@@ -12,11 +12,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream, UdpSocket, lookup_host};
 use tokio::sync::Semaphore;
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 /// Maximum number of connections that wait to be accepted. After a restart many clients connect at once, and a client
 /// that finds the queue full tries again only after a second.
 const BACKLOG: i32 = 1024;
+/// Number of new connections after which the other tasks run. In a flood of connections, each step of an established
+/// client's request waits for these.
+const ACCEPTS_PER_TURN: u64 = 8;
 /// Pause after the system has failed to accept a connection, for example because it has no more file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Bytes that the system holds for a client beside those on the wire. They count towards a container's memory.
@@ -199,7 +203,11 @@ pub async fn accept(
     tasks: Tasks,
     protocol: Arc<impl Protocol>,
 ) {
-    loop {
+    for count in 1_u64.. {
+        if count.is_multiple_of(ACCEPTS_PER_TURN) {
+            yield_now().await;
+        }
+
         let place = places.clone().acquire_owned().await.expect("the semaphore is never closed");
         if let Some(shelf) = opening.certificate_store() {
             shelf.wait_for_turn().await;
@@ -284,6 +292,43 @@ async fn speaks_tls(socket: &TcpStream) -> io::Result<bool> {
             [0x16] | [0x16, 3] => sleep(LOOK_EVERY).await,
             [0x16, 3, minor, ..] => return Ok(minor != 0),
             _ => return Ok(false),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+    #[derive(Default)]
+    struct ConnectionCounter(AtomicU64);
+
+    impl Protocol for ConnectionCounter {
+        async fn serve(&self, _stream: io::Result<NetStream>, _from: SocketAddr) {
+            self.0.fetch_add(1, Relaxed);
+        }
+    }
+
+    #[tokio::test]
+    async fn other_tasks_run_within_a_flood_of_connections() {
+        const FLOOD: u64 = 100;
+        let listener = listen("127.0.0.1:0", &[], false).await.expect("a port").remove(0);
+        let address = listener.local_addr().expect("an address");
+        let _clients: Vec<_> = (0..FLOOD)
+            .map(|_| std::net::TcpStream::connect(address).expect("a place in the backlog"))
+            .collect();
+
+        let counter = Arc::new(ConnectionCounter::default());
+        let tasks = Tasks::new(tokio::runtime::Handle::current());
+        let places = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
+        tokio::spawn(accept(listener, TransportSecurity::Clear, places, tasks, counter.clone()));
+
+        let mut seen = 0;
+        while seen < FLOOD {
+            yield_now().await;
+            let before = std::mem::replace(&mut seen, counter.0.load(Relaxed));
+            assert!(seen - before <= 2 * ACCEPTS_PER_TURN, "{} were served in a row", seen - before);
         }
     }
 }
