@@ -40,9 +40,9 @@ impl ReadPause {
         if let Self::Until(end_us) = self { Some(end_us) } else { None }
     }
 
-    /// Returns true if this query must wait now.
+    /// Returns true if this query must wait now. It waits during the measuring, too, so a round has only one costly read.
     pub(super) fn delays(self, query: &Query) -> bool {
-        self.end_us().is_some() && needs_pauses(query)
+        self != Self::None && needs_pauses(query)
     }
 }
 
@@ -65,6 +65,7 @@ mod tests {
     fn only_a_slow_round_is_followed_by_a_pause_and_that_ends() {
         for (round_us, end_us) in [(4_000, None), (10_000, Some(20_000)), (900_000, Some(1_000_000))] {
             let mut pause = ReadPause::Measuring(0);
+            assert!(pause.delays(&Query::LongestHold));
             pause.advance(round_us);
             pause.advance(round_us + 1);
             assert_eq!(pause.end_us(), end_us);
