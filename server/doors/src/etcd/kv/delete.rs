@@ -32,7 +32,8 @@ pub async fn large(
         share.clear();
         let plan = ReadPlan { query: RangeQuery::of(range.clone()), rest: ReadRemainder::default() };
         let pages = plan.pages(consistency(false)).restartable();
-        let read = gather(door, client, &plan, pages, Gathered::default(), share).await?;
+        let read = gather(door, client, &plan, pages, Gathered::default(), share).await;
+        let read = read.map_err(with_advice_for_deletes)?;
         let delete = KvOp::Delete { range: range.clone(), want_previous: false, limit: 0 };
         let compare = unchanged(range, read.revision, read.reply.count);
         let txn = KvTxn { compare, then: vec![delete], ..KvTxn::default() };
@@ -49,6 +50,16 @@ pub async fn large(
     Ok(None)
 }
 
+/// Replaces the advice of a read that found no memory, because a delete has neither a limit nor a stream.
+fn with_advice_for_deletes(status: Status) -> Status {
+    match status.message().split_once("; ") {
+        Some((cause, advice)) if advice.contains("RangeStream") => Status::resource_exhausted(format!(
+            "{cause}; nothing was deleted. Delete without prev_kv, or in smaller ranges"
+        )),
+        Some(_) | None => status,
+    }
+}
+
 /// Returns comparisons that hold if the range still has `count` keys, none of them changed after `revision`.
 fn unchanged(range: &KeyRange, revision: Revision, count: u64) -> Vec<Compare> {
     let compare = |target, op| Compare { range: range.clone(), target, op };
@@ -56,4 +67,19 @@ fn unchanged(range: &KeyRange, revision: Revision, count: u64) -> Vec<Compare> {
         compare(CompareTarget::Count(count), CompareOp::Equal),
         compare(CompareTarget::ModRevision(revision.next()), CompareOp::Less),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_advice_for_reads_is_replaced() {
+        let too_large =
+            Status::resource_exhausted("etcdserver: too large; ask for parts, or use RangeStream");
+        let advice =
+            "etcdserver: too large; nothing was deleted. Delete without prev_kv, or in smaller ranges";
+        assert_eq!(with_advice_for_deletes(too_large).message(), advice);
+        assert_eq!(with_advice_for_deletes(Status::unavailable("busy; retry")).message(), "busy; retry");
+    }
 }
