@@ -38,6 +38,13 @@ impl MemoryPlan {
         limit: &MemoryLimit,
         remarks: &mut Vec<String>,
     ) -> Result<Self, ConfigError> {
+        if let Some(system_bytes) = limit.exceeded_bytes() {
+            remarks.push(format!(
+                "--memory-limit-bytes is above the system's limit of {} MiB, so clients can exhaust that; lower or remove it",
+                system_bytes as usize / MIB
+            ));
+        }
+
         let limit = limit.bytes as usize;
         if settings.memory_limit_bytes.is_some() && limit < MIB {
             return Err(ConfigError::bad(

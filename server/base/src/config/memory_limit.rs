@@ -32,6 +32,11 @@ impl MemoryLimit {
         self.change_to(Self::of_system().bytes)
     }
 
+    /// Returns the system's limit if the flag claims clearly more.
+    pub(super) fn exceeded_bytes(&self) -> Option<u64> {
+        (self.bytes > self.system_bytes + self.system_bytes / CHANGE_DIVISOR).then_some(self.system_bytes)
+    }
+
     fn change_to(&self, system_bytes: u64) -> Option<u64> {
         let has_changed = system_bytes.abs_diff(self.system_bytes) > self.system_bytes / CHANGE_DIVISOR;
         let flag_still_fits = self.source == FLAG && self.bytes <= system_bytes;
@@ -159,6 +164,14 @@ mod tests {
         ];
         let source = "hierarchical_memory_limit in /sys/fs/cgroup/memory/memory.stat";
         assert_eq!(limit_with("4:memory:/ecs/task/container\n", &files), (600, source.to_owned()));
+    }
+
+    #[test]
+    fn a_flag_far_above_the_limit_of_the_system_is_noticed() {
+        for (flag_bytes, exceeded) in [(None, None), (Some(1_100), None), (Some(1_101), Some(1_000))] {
+            let limit = MemoryLimit::new(1_000, "a file".to_owned()).replaced_by(flag_bytes);
+            assert_eq!(limit.exceeded_bytes(), exceeded);
+        }
     }
 
     #[test]
