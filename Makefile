@@ -291,7 +291,7 @@ conformance: setup #t other people's clients of etcd and ZooKeeper, on these ser
 	@./deploy/setup.sh --conformance
 	$(BUILD) $(SERVED) --bin conformance-etcd-client
 	failed=0; ./tests/conformance/run.sh $(BIN) || failed=1; $(ZOOKEEPER_SUITES) $(BIN) || failed=1; \
-	  for script in files interruptions; do ./tests/conformance/from_etcd/$$script.py $(BIN) || failed=1; done; \
+	  for script in files interruptions revocations; do ./tests/conformance/from_etcd/$$script.py $(BIN) || failed=1; done; \
 	  ./tests/conformance/zookeeper/settings.py $(BIN) || failed=1; \
 	  ./tests/conformance/zookeeper/move.py $(BIN) && exit $$failed
 
@@ -308,7 +308,7 @@ etcd-move: build #t Kubernetes, Patroni and 1 GiB move from etcd, and 20,000 Pod
 
 slips: build #t the manual's moves from etcd and ZooKeeper and back, with one slip each; or some: make slips ONLY="back-to-etcd 3.7"
 	@./deploy/setup.sh --conformance
-	./tests/conformance/slips/run.py $(BIN) --seed $(NEW_SEED) --only "$(ONLY)"
+	./tests/conformance/slips/run.py $(BIN) --seed $(NEW_SEED) --jobs 4 --only "$(ONLY)"
 
 previous: #r build the previous release's oarlockd, for tests beside its members, and print its path
 	@$(MAKE) -s setup >&2

@@ -25,6 +25,7 @@ pub use contents::{EtcdContents, EtcdLease, EtcdPermission, EtcdRole, EtcdRow, E
 pub use database::{EtcdDatabase, EtcdRows, SourceKind};
 pub use snapshot_writer::EtcdSnapshotWriter;
 pub use sources::open;
+pub use wal::alarms::{AlarmChange, EtcdWalStream};
 
 use std::fmt::Display;
 use std::io;

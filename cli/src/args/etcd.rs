@@ -43,6 +43,9 @@ pub enum EtcdVerb {
         /// --etcd-endpoints, before clients use etcd: Oarlock has stopped, and every member of etcd has the export's keys.
         #[arg(long, requires = "sources", conflicts_with_all = ["skip_history", "whole_history"])]
         way_back: bool,
+        /// Oarlock's --client-crl-file, with ca.crt and ca.key beside it. Every member of etcd must refuse its certificates.
+        #[arg(long, value_name = "FILE", requires_all = ["way_back", "etcd_endpoints"])]
+        revoked: Option<PathBuf>,
     },
     /// Convert a snapshot of Oarlock into one that etcd restores.
     Export {
@@ -96,6 +99,9 @@ pub enum EtcdVerb {
         /// End the freeze. Never do that once a copy of the data has taken writes.
         #[arg(long)]
         undo: bool,
+        /// End it also without the file *.verified of a checked export, which --undo looks for in the current directory.
+        #[arg(long, requires = "undo")]
+        force: bool,
     },
 }
 
@@ -108,12 +114,19 @@ pub struct EtcdSwitchArgs {
     /// Shell command that stops all members of etcd. Without it, stop them yourself when you are told to.
     #[arg(long, value_name = "COMMAND")]
     pub stop_etcd: Option<String>,
+    /// Shell command that prints the newest file in member/wal of the member whose host and port it gets as arguments.
+    /// Oarlock then opens only if these logs prove that etcd was frozen until it stopped.
+    #[arg(long, value_name = "COMMAND")]
+    pub etcd_wal: Option<String>,
+    /// etcd's --client-crl-file, with ca.crt and ca.key beside it. Every endpoint of Oarlock must refuse its certificates.
+    #[arg(long, value_name = "FILE")]
+    pub revoked: Option<PathBuf>,
     /// Shell command that sets your load balancer. It gets one argument: `none` just before the freeze, to make requests
     /// wait; then `oarlock`, or `etcd` if the switch fails. Without it, a frozen etcd answers writes with "corrupt cluster".
     #[arg(long, value_name = "COMMAND")]
     pub route: Option<String>,
     /// Finish an interrupted switch without etcd, and without --stop-etcd. You promise that all its members have stopped
-    /// while they were frozen.
+    /// while they were frozen; --etcd-wal checks the freeze.
     #[arg(long)]
     pub etcd_is_stopped: bool,
 }

@@ -59,6 +59,9 @@ pub enum ZooKeeperVerb {
         /// End the freeze. Never do that once ZooKeeper has taken writes.
         #[arg(long)]
         undo: bool,
+        /// End it also without the file *.verified of a checked export, which --undo looks for in the current directory.
+        #[arg(long, requires = "undo")]
+        force: bool,
     },
     /// Convert a snapshot of Oarlock into a dataDir from which ZooKeeper starts.
     ///

@@ -1,6 +1,7 @@
 //! Checks that the moves between Oarlock and etcd or ZooKeeper share, mostly on the way back.
 
 use crate::args::CommonArgs;
+use crate::commands::certs::write_private;
 use crate::error::CommandError;
 use oarlock_state::Machine;
 use oarlock_types::command::FreezeCause;
@@ -17,39 +18,61 @@ pub(super) struct OarlockPosition {
     pub(super) revision: u64,
 }
 
-/// The file `EXPORT.verified`, which exists while the last attempt to make or check that export is a check that has passed.
+const MARK_ENDING: &str = ".verified";
+
+/// The file `EXPORT.verified`, which says whether that export has passed its check, and its freeze has lasted since.
 ///
 /// A stopped Oarlock cannot be compared with the export, so the second `verify --way-back` relies on the first.
 pub(super) struct VerifiedMark(PathBuf);
+
+/// The content of a [`VerifiedMark`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct MarkContent {
+    /// Number of the alarm that makes `freeze --undo` look for this mark.
+    pub(super) alarm: u64,
+    pub(super) has_passed: bool,
+}
 
 impl VerifiedMark {
     pub(super) fn of(export: &Path) -> Self {
         // The name of a directory may end with a slash.
         let mut path = export.components().as_path().as_os_str().to_owned();
-        path.push(".verified");
+        path.push(MARK_ENDING);
         Self(path.into())
     }
 
-    pub(super) fn remove(&self) -> Result<(), CommandError> {
-        match std::fs::remove_file(&self.0) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(CommandError::local("remove", &self.0, error))
-            }
-            Ok(()) | Err(_) => Ok(()),
-        }
+    /// Finds the mark that has this alarm.
+    pub(super) fn in_working_directory(alarm: u64) -> Option<Self> {
+        let files = std::fs::read_dir(".").ok()?.flatten().map(|entry| entry.path());
+        let mut marks = files.filter(|file| file.to_string_lossy().ends_with(MARK_ENDING)).map(Self);
+        marks.find(|mark| mark.alarm() == Some(alarm))
     }
 
-    pub(super) fn write(&self) -> Result<(), CommandError> {
-        std::fs::write(&self.0, "").map_err(|error| CommandError::local("write", &self.0, error))
+    fn read(&self) -> Option<MarkContent> {
+        serde_json::from_slice(&std::fs::read(&self.0).ok()?).ok()
     }
 
-    /// Fails without the mark. `freeze_command` begins the way back.
+    pub(super) fn alarm(&self) -> Option<u64> {
+        self.read().map(|content| content.alarm)
+    }
+
+    /// Takes back a passed check. The file stays, because its alarm may still be raised.
+    pub(super) fn withdraw(&self) -> Result<(), CommandError> {
+        self.alarm().map_or(Ok(()), |alarm| self.write(MarkContent { alarm, has_passed: false }))
+    }
+
+    pub(super) fn write(&self, content: MarkContent) -> Result<(), CommandError> {
+        write_private(&self.0, serde_json::json!(content).to_string())
+    }
+
+    /// Fails unless the check has passed. `freeze_command` begins the way back.
     pub(super) fn require(&self, freeze_command: &str) -> Result<(), CommandError> {
-        if self.0.exists() {
+        if self.read().is_some_and(|content| content.has_passed) {
             return Ok(());
         }
         Err(CommandError::ConditionFailed(format!(
-            "the export may lack Oarlock's last writes: the first `verify --way-back` has not passed, or {} is lost.\n\
+            "the export may lack Oarlock's last writes: the first `verify --way-back` has not passed, the freeze has \
+             ended since, or {} is lost.\n\
              Send no clients to the new servers, and stop them. Start Oarlock, delete the export, and begin again with \
              `{freeze_command}`",
             self.0.display()

@@ -115,6 +115,7 @@ class BalancedMove(contextlib.ExitStack):
     def switch(self) -> None:
         stop = "kill -9 " + " ".join(map(str, self.etcd.pids))
         flags = ["--route", shlex.join(self._route_command), "--stop-etcd", stop, "--output=json"]
+        flags += ["--etcd-wal", self.etcd.wal_command()]
         with timed("switch"):
             result = json.loads(run(self.oarlock.command("etcd", "switch", *self.etcd.source_flags(), *flags), STEP_TIMEOUT))
         report(f"switch reports a pause of {result['paused_ms']} ms")

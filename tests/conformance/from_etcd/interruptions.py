@@ -367,8 +367,21 @@ def disarm_before_stop(move: WatchedMove, _generator: random.Random) -> None:
     switch.expect_failure("etcd has taken further writes")
     move.start("switch", "--etcd-is-stopped").expect_failure("Start etcd")
 
+    # Only etcd's log shows a write that comes after the end of the switch.
     move.etcd.start()
-    complete(move, move.start("switch"))
+    wal = f"--etcd-wal={move.etcd.wal_command()}"
+    move.start("switch", "--etcd-wal=true").expect_failure("has not changed etcd")
+    switch = move.start("switch", wal)
+    Interruption(SEALED, signal.SIGKILL).strike(switch)
+    move.etcd.etcdctl("alarm", "disarm")
+    move.etcd_writer.wait_for_write()
+    move.etcd.kill()
+    move.spawn(switch.advice("to finish once")).expect_failure("somebody has disarmed")
+
+    move.etcd.start()
+    Interruption(SEALED, signal.SIGKILL).strike(move.start("switch", wal))
+    move.etcd.kill()
+    move.spawn(switch.advice("to finish once")).expect_success()
 
 
 def grant_lease_again(move: WatchedMove, _generator: random.Random) -> None:

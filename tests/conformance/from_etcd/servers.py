@@ -236,6 +236,14 @@ class Etcd(Cluster):
         """Creates the data directories with this version's own tool."""
         self._restore(self.restore_tool, snapshot, flags)
 
+    def wal_command(self) -> str:
+        """Returns the command for `oarlock etcd switch --etcd-wal`."""
+        script = self.folder / "etcd-wal"
+        cases = "".join(f"{member.port}) cd {shlex.quote(str(member.data))} || exit ;;\n" for member in self.members)
+        script.write_text(f'#!/bin/sh\ncase $2 in\n{cases}esac\nexec cat "$(ls member/wal/*.wal | tail -1)"\n')
+        script.chmod(0o755)
+        return str(script)
+
     def source_flags(self) -> list[str]:
         """Returns the flags that name this cluster as the source of `oarlock etcd`."""
         flags = [f"--etcd-endpoints={self.endpoints}", *self._tls_flags("--etcd-")]

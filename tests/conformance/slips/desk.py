@@ -7,7 +7,7 @@ import signal
 import socketserver
 import subprocess
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 from from_etcd.servers import ENVIRONMENT
@@ -45,6 +45,14 @@ class TypedCommand:
     def wait(self, unless: Callable[[], bool] = lambda: False) -> None:
         """Waits until the command has ended, or `unless` is true."""
         wait_until(lambda: self.code is not None or unless(), f"the end of {self._process.args!r}", COMMAND_TIMEOUT)
+
+    @contextlib.contextmanager
+    def suspended(self) -> Iterator[None]:
+        os.killpg(self._process.pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.killpg(self._process.pid, signal.SIGCONT)
 
     def kill(self) -> None:
         if self.code is None:
@@ -104,6 +112,10 @@ class Desk:
         command = self.start(text)
         command.wait()
         return command
+
+    def run_meanwhile(self, text: str, folder: Path) -> None:
+        """Runs a colleague's command. Unlike `run`, it works inside a handler."""
+        TypedCommand(text, folder, self.environment, self._logs / "colleague.log").wait()
 
     def succeed(self, text: str) -> None:
         command = self.run(text)

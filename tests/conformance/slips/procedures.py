@@ -13,7 +13,7 @@ from typing import Any, ClassVar
 
 from from_etcd.json_client import JsonClient, RequestFailed
 from from_etcd.sample_data import ROOT, enable_auth
-from from_etcd.servers import Cluster, Etcd, Oarlock, ServerError, is_running, restore_member
+from from_etcd.servers import Cluster, Etcd, Oarlock, ServerError, etcd_programs, is_running, restore_member
 from members import HOST, reserve_port
 from servers import Ensemble
 
@@ -54,11 +54,14 @@ class Procedure(abc.ABC):
     # Results of rehearsals, beside those of the page's own lines.
     LEFTOVERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {}
     INCIDENTS: ClassVar[Mapping[str, Incident]] = {}
+    # Incidents inside a line, just before the source is stopped.
+    LATE_INCIDENTS: ClassVar[Mapping[str, Callable[[Any], object]]] = {}
 
     def __init__(self, resources: contextlib.ExitStack, programs: Path, version: str) -> None:
         self.folder = Path(resources.enter_context(tempfile.TemporaryDirectory(prefix="oarlock-slips-")))
         self.oarlock = resources.enter_context(Oarlock(programs, self.folder / "oarlock", MEMBERS, flags=QUICK_LOGINS))
         self.is_routed = False
+        self.late_incident: Callable[[Any], object] | None = None
         self.source, self.target = self.make_servers(resources, version)
 
         self.desk = Desk(resources, self.folder, programs)
@@ -97,6 +100,11 @@ class Procedure(abc.ABC):
     def announce_success(self) -> None:
         """Does what the page's text says after its last line."""
 
+    def strike_late(self) -> None:
+        incident, self.late_incident = self.late_incident, None
+        if incident:
+            incident(self)
+
     def _install_oarlock(self) -> None:
         machines = self.folder / "machines"
         for number, member in enumerate(self.oarlock.members, 1):
@@ -107,6 +115,8 @@ class Procedure(abc.ABC):
 
         def systemctl(verb: str, *arguments: str) -> None:
             member = self.oarlock.members[int(arguments[-1]) - 1]
+            if verb == "disable":
+                self.strike_late()
             if verb in ("stop", "disable"):
                 self.oarlock.kill(member)
             elif not is_running(member):
@@ -163,9 +173,27 @@ class MoveFromEtcd(EtcdProcedure):
 
     def set_up(self) -> None:
         self.start_source(self.etcd, self.oarlock, "oarlock")
-        self.desk.provide("stop-etcd", self.etcd.kill)
+        self.desk.provide("stop-etcd", self.stop_etcd)
+        shutil.copy(self.etcd.wal_command(), self.desk.folder / "etcd-wal")
         # A balancer that only checks health sends clients to a cluster with etcd's data as soon as it accepts them.
         self.is_routed = True
+
+    def stop_etcd(self) -> None:
+        self.strike_late()
+        self.etcd.kill()
+
+    def write_unreported(self) -> None:
+        """Ends the watches of `follow` and `switch` by a restart, so that no member reports the write to them."""
+        with contextlib.ExitStack() as suspensions:
+            for _, command in self.desk.typed:
+                if command.code is None:
+                    suspensions.enter_context(command.suspended())
+
+            self.etcd.kill()
+            self.etcd.start()
+            self.etcd.etcdctl("alarm", "disarm")
+            self.source_writer.wait_for_write()
+            self.etcd.kill()
 
     def give_up(self) -> None:
         self.desk.close_terminals()
@@ -189,6 +217,9 @@ class MoveFromEtcd(EtcdProcedure):
         "an empty file": lambda move: (move.desk.folder / "moved.oar").touch(),
         "the data directories of an import": restore_import,
     }
+    LATE_INCIDENTS: ClassVar[Mapping[str, Callable[[Any], object]]] = {
+        "a disarmed etcd takes a write, and reports no event": write_unreported,
+    }
     INCIDENTS: ClassVar[Mapping[str, Incident]] = {
         "a member of etcd is down": Incident(lambda move: move.etcd.kill(move.etcd.members[0])),
         "a member of Oarlock is down": Incident(lambda move: move.oarlock.kill(move.oarlock.members[0])),
@@ -204,6 +235,17 @@ def disarm(oarlock: Oarlock) -> None:
         JsonClient(oarlock).call("maintenance/alarm", action="DEACTIVATE", memberID=FREEZE_ALARM, alarm="CORRUPT")
 
 
+def end_freeze(move: Procedure, folder: Path) -> None:
+    """Answers the alarm as somebody on call does, and lets the clients exploit it."""
+    etcdctl = f"{etcd_programs('3.4')}/etcdctl {shlex.join(move.oarlock.client_flags())}"
+    move.desk.run_meanwhile(f"{etcdctl} alarm disarm; oarlock etcd freeze --oarlock --undo", folder)
+    move.source_writer.gets_through(MEMBERS)
+
+
+WAY_BACK_LATE_INCIDENTS: Mapping[str, Callable[[Any], object]] = {
+    "somebody ends the freeze": lambda move: end_freeze(move, move.desk.folder),
+    "somebody ends the freeze from another folder": lambda move: end_freeze(move, move.folder),
+}
 WAY_BACK_INCIDENTS = {
     "somebody disarms the alarm": Incident(lambda move: disarm(move.oarlock)),
     "somebody ends the freeze": Incident(lambda move: move.oarlock.pids and move.desk.run("oarlock etcd freeze --oarlock --undo")),
@@ -219,6 +261,7 @@ WAY_BACK_INCIDENTS = {
 
 class BackToEtcd(EtcdProcedure):
     HEADINGS = ("Go back",)
+    LATE_INCIDENTS = WAY_BACK_LATE_INCIDENTS
     _restores_alone = False
 
     def make_servers(self, resources: contextlib.ExitStack, version: str) -> tuple[StoreClient, StoreClient]:
@@ -347,6 +390,7 @@ class MoveFromZooKeeper(ZooKeeperProcedure):
 
 class BackToZooKeeper(ZooKeeperProcedure):
     HEADINGS = ("Go back to ZooKeeper",)
+    LATE_INCIDENTS = WAY_BACK_LATE_INCIDENTS
 
     def make_servers(self, resources: contextlib.ExitStack, version: str) -> tuple[StoreClient, StoreClient]:
         of_zookeeper, of_oarlock = self.add_zookeeper(resources)

@@ -15,6 +15,7 @@ import sys
 import time
 import traceback
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
@@ -55,6 +56,7 @@ class Slip:
     line: int | None = None
     mistake: Mistake | None = None
     incident: Incident | None = None
+    late_incident: Callable[[Any], object] | None = None
 
 
 NO_SLIP = Slip("no slip")
@@ -65,6 +67,8 @@ def generate_slips(kind: type[Procedure], count: int) -> Iterator[Slip]:
     yield NO_SLIP
     for name, leave in kind.LEFTOVERS.items():
         yield Slip(f"left: {name}", earlier=functools.partial(Operator.leave, leave=leave))
+    for name, strike in kind.LATE_INCIDENTS.items():
+        yield Slip(f"just before the source stops, {name}", late_incident=strike)
 
     for index in range(count):
         # An attempt that has typed the last line, or skipped it, does not claim anything.
@@ -185,11 +189,13 @@ def run_slip(procedure: Procedure, lines: Sequence[TypedLine], slip: Slip, gener
         procedure.source_writer.wait_for_write()
 
     procedure.revoke_a_right()
+    procedure.late_incident = slip.late_incident
     if slip.incident:
         slip.incident.prepare(procedure)
     procedure.source_writer.wait_for_write()
 
     outcome = judge(procedure, operator.type_lines(slip, len(lines)))
+    assert not procedure.late_incident, "the incident has not happened"
     assert outcome == "moved" or slip != NO_SLIP, "the procedure fails without a slip"
     return outcome
 
@@ -199,9 +205,49 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("programs", type=lambda text: Path(text).resolve(), help="the folder of oarlock and oarlockd")
     parser.add_argument("--only", type=re.compile, default="", metavar="PATTERN", help="only runs whose title matches")
     parser.add_argument("--manual", type=Path, default=CHECKOUT, metavar="DIR", help="the checkout whose pages are typed")
-    parser.add_argument("--seed", type=int, default=1, help="seed of the moments of kills")
+    parser.add_argument("--seed", type=int, default=1, help="seed of the order of runs, and of the moments of kills")
+    parser.add_argument("--jobs", type=int, default=1, metavar="N", help="number of runs at a time")
     parser.add_argument("--verbose", action="store_true", help="print the commands of every run")
     return parser.parse_args()
+
+
+@dataclass(frozen=True)
+class PlannedRun:
+    title: str
+    kind: type[Procedure]
+    version: str
+    lines: Sequence[TypedLine]
+    # The page's definitions of shell functions.
+    prelude: str
+    slip: Slip
+
+
+def plan_runs(manual: Path) -> Iterator[PlannedRun]:
+    for name, (kind, versions) in PROCEDURES.items():
+        printed = read_lines(manual / kind.PAGE, kind.HEADINGS)
+        lines = [*kind.FIRST_LINES, *(line for line in printed if not line.is_definition)]
+        prelude = "".join(f"{line.text}\n" for line in printed if line.is_definition)
+        for version in versions:
+            for slip in generate_slips(kind, len(lines)):
+                yield PlannedRun(f"{name} {version}, {slip.name}", kind, version, lines, prelude, slip)
+
+
+def execute(run: PlannedRun, arguments: argparse.Namespace) -> tuple[str, str]:
+    """Returns the outcome of a run, and the text to print."""
+    began = time.monotonic()
+    procedure = None
+    details = ""
+    with contextlib.ExitStack() as resources:
+        try:
+            procedure = run.kind(resources, arguments.programs, run.version)
+            procedure.desk.prelude += run.prelude
+            outcome = run_slip(procedure, run.lines, run.slip, random.Random(f"{arguments.seed} {run.title}"))
+        except Exception:  # noqa: BLE001 - the other runs go on
+            outcome = "FAILED"
+            details = traceback.format_exc(limit=-2)
+        if procedure and (arguments.verbose or outcome == "FAILED"):
+            details += procedure.desk.transcript()
+    return outcome, f"{details}{run.title}: {outcome}, {time.monotonic() - began:.0f} s"
 
 
 def main() -> None:
@@ -209,27 +255,20 @@ def main() -> None:
     exit_on_signals()
 
     print(f"seed {arguments.seed}", flush=True)
-    outcomes = []
-    for name, (kind, versions) in PROCEDURES.items():
-        printed = read_lines(arguments.manual / kind.PAGE, kind.HEADINGS)
-        lines = [*kind.FIRST_LINES, *(line for line in printed if not line.is_definition)]
-        for version, slip in ((version, slip) for version in versions for slip in generate_slips(kind, len(lines))):
-            title = f"{name} {version}, {slip.name}"
-            if not arguments.only.search(title):
-                continue
+    runs = [run for run in plan_runs(arguments.manual) if arguments.only.search(run.title)]
+    # Runs of different procedures overlap better, and an interrupted test has tried some of each.
+    random.Random(arguments.seed).shuffle(runs)
 
-            began = time.monotonic()
-            with contextlib.ExitStack() as resources:
-                procedure = kind(resources, arguments.programs, version)
-                procedure.desk.prelude += "".join(f"{line.text}\n" for line in printed if line.is_definition)
-                try:
-                    outcomes.append(run_slip(procedure, lines, slip, random.Random(f"{arguments.seed} {title}")))
-                except Exception:  # noqa: BLE001 - the other runs go on
-                    outcomes.append("FAILED")
-                    traceback.print_exc(file=sys.stdout, limit=-2)
-                if arguments.verbose or outcomes[-1] == "FAILED":
-                    print(procedure.desk.transcript())
-            print(f"{title}: {outcomes[-1]}, {time.monotonic() - began:.0f} s", flush=True)
+    outcomes = []
+    pool = ThreadPoolExecutor(arguments.jobs)
+    try:
+        for done in as_completed([pool.submit(execute, run, arguments) for run in runs]):
+            outcome, text = done.result()
+            outcomes.append(outcome)
+            print(text, flush=True)
+    finally:
+        # After a signal, the runs that have begun still end, and stop their servers.
+        pool.shutdown(cancel_futures=True)
 
     print(", ".join(f"{outcomes.count(outcome)} {outcome}" for outcome in ("moved", "refused", "FAILED")))
     if "FAILED" in outcomes or not outcomes:

@@ -125,13 +125,16 @@ async fn only_the_export_of_the_present_freeze_passes_for_the_way_back() {
     oarlock.text(&["etcd", "export", &saved, "--to", &exported]);
     oarlock.text(&verify);
 
+    // The export's mark is in another directory.
+    assert!(oarlock.fails(4, &[&freeze[..], &["--undo"]].concat()).contains("stays frozen"));
+
     // The first two changes take no revision.
     for (change, reason) in [
         (&["auth", "add", "late", "--no-password"][..], "differences"),
         (&["auth", "remove", "late"], "differences"),
         (&["put", "/app/later", "1"], "but Oarlock is frozen at revision"),
     ] {
-        oarlock.text(&[&freeze[..], &["--undo"]].concat());
+        oarlock.text(&[&freeze[..], &["--undo", "--force"]].concat());
         assert!(oarlock.fails(4, &verify).contains("not frozen"));
         oarlock.text(&as_root(change));
         oarlock.text(&freeze);

@@ -20,7 +20,8 @@ fn a_running_etcd_moves_to_the_installation_and_back() {
         "echo 'etcdutl snapshot restore $1 --data-dir etcd-back --initial-cluster-token back || exit
         etcd --data-dir etcd-back --unsafe-no-fsync >etcd.log 2>&1 &' >start-etcd",
     );
-    installation.succeeds("chmod +x stop-etcd route start-etcd");
+    installation.succeeds("echo 'cat etcd-data/member/wal/*.wal' >etcd-wal");
+    installation.succeeds("chmod +x stop-etcd route start-etcd etcd-wal");
     installation.wait_for("etcdctl put /app/limit 100", |_| true);
     for heading in ["Rehearse", "Prepare", "Follow etcd"] {
         installation.follow_page(MIGRATION_PAGE, heading);

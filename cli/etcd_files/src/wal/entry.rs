@@ -1,8 +1,15 @@
 //! Classifies the request in a log entry by what it can change.
 
+use super::alarms::AlarmChange;
 use prost::Message;
 use prost::encoding::decode_varint;
 
+/// Field of `etcdserverpb.InternalRaftRequest` that has an `AlarmRequest`.
+const ALARM_FIELD: u64 = 10;
+/// `etcdserverpb.AlarmType.CORRUPT`.
+const CORRUPT: i32 = 2;
+/// `etcdserverpb.AlarmRequest.ACTIVATE`.
+const ACTIVATE: i32 = 1;
 /// `etcdserverpb.AlarmRequest.DEACTIVATE`.
 const DEACTIVATE: i32 = 2;
 
@@ -57,6 +64,21 @@ struct RevokeMessage {
 struct AlarmRequestMessage {
     #[prost(int32, tag = 1)]
     action: i32,
+    #[prost(uint64, tag = 2)]
+    member_id: u64,
+    #[prost(int32, tag = 3)]
+    alarm: i32,
+}
+
+/// Returns the change of an alarm that an `etcdserverpb.InternalRaftRequest` asks for.
+pub fn alarm_request(data: &[u8]) -> Option<AlarmChange> {
+    let (ALARM_FIELD, request) = request_field(data)? else { return None };
+    let AlarmRequestMessage { action, member_id, alarm } = AlarmRequestMessage::decode(request).ok()?;
+    match (action, alarm) {
+        (ACTIVATE, CORRUPT) => Some(AlarmChange::Frozen(member_id)),
+        (DEACTIVATE, _) => Some(AlarmChange::Disarmed(member_id)),
+        _ => None,
+    }
 }
 
 impl EntryEffect {
@@ -75,8 +97,8 @@ impl EntryEffect {
             4..=6 => Self::Keys,
             8 => Self::Grant(GrantMessage::decode(request).ok()?.id),
             9 => Self::Revoke(RevokeMessage::decode(request).ok()?.id),
-            10 => match AlarmRequestMessage::decode(request).ok()? {
-                AlarmRequestMessage { action: DEACTIVATE } => Self::Unfreeze,
+            ALARM_FIELD => match AlarmRequestMessage::decode(request).ok()? {
+                AlarmRequestMessage { action: DEACTIVATE, .. } => Self::Unfreeze,
                 _ => Self::Harmless,
             },
             1000 => Self::SetAuth { enabled: true },

@@ -3,6 +3,7 @@
 //! etcd acknowledges a write when it is in the log, and commits its database up to 100 ms later. The commit index in
 //! the log can be behind an acknowledged write, too, so every entry counts.
 
+pub mod alarms;
 mod entry;
 pub mod segment;
 

@@ -263,12 +263,22 @@ impl CertificateAuthority {
         if !path.exists() {
             return Ok(Vec::new());
         }
-        let lists = files::revocations(&path).map_err(|error| CommandError::Local(error.to_string()))?;
-        let read = lists.iter().map(facts::revoked).collect::<Result<Vec<_>, _>>();
-        let mut serials = read.map_err(|error| unusable(&path, error))?.concat();
-        serials.sort();
-        serials.dedup();
-        Ok(serials)
+        revoked_serials_in(&path)
+    }
+
+    /// Writes a client certificate that names no user, and its key, into one file. Without `serial`, it gets a new one.
+    pub fn write_anonymous(&self, serial: Option<&[u8]>, path: &Path) -> Result<(), CommandError> {
+        let mut parameters = params(&[], "", CLOCK_TOLERANCE * 24)?;
+        parameters.distinguished_name = rcgen::DistinguishedName::new();
+        parameters.distinguished_name.push(DnType::OrganizationName, "Oarlock's check of revocations");
+        parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        if let Some(serial) = serial {
+            parameters.serial_number = Some(SerialNumber::from_slice(serial));
+        }
+
+        let key = KeyPair::generate().map_err(|error| unusable(path, error))?;
+        let made = parameters.signed_by(&key, &self.current.issuer).map_err(|error| unusable(path, error))?;
+        write_private(path, made.pem() + &key.serialize_pem())
     }
 
     fn is_revoked(&self, facts: &Facts) -> Result<bool, CommandError> {
@@ -337,6 +347,16 @@ impl CertificateAuthority {
         write_private(&path, &text)?;
         Ok(path)
     }
+}
+
+/// Reads the serial numbers in a revocation list.
+pub fn revoked_serials_in(path: &Path) -> Result<Vec<Vec<u8>>, CommandError> {
+    let lists = files::revocations(path).map_err(|error| CommandError::Local(error.to_string()))?;
+    let read = lists.iter().map(facts::revoked).collect::<Result<Vec<_>, _>>();
+    let mut serials = read.map_err(|error| unusable(path, error))?.concat();
+    serials.sort();
+    serials.dedup();
+    Ok(serials)
 }
 
 fn unusable(path: &Path, why: impl Display) -> CommandError {

@@ -29,7 +29,7 @@ pub(super) fn advise_repeating(error: CommandError, args: &EtcdSwitchArgs) -> Co
 
 /// Returns the commands that finish and that undo a switch.
 pub(super) fn ways_on(args: &EtcdSwitchArgs) -> String {
-    let switch = command(args, "switch");
+    let switch = checked_switch(args);
     let ways = [
         format!("  to finish while etcd runs: {}", same_switch(args)),
         format!("  to finish once all its members have stopped: {switch} --etcd-is-stopped"),
@@ -39,27 +39,33 @@ pub(super) fn ways_on(args: &EtcdSwitchArgs) -> String {
 }
 
 /// Returns the command that begins this switch again.
-fn same_switch(args: &EtcdSwitchArgs) -> String {
-    format!("{}{}", command(args, "switch"), flag("--stop-etcd", &args.stop_etcd))
+pub(super) fn same_switch(args: &EtcdSwitchArgs) -> String {
+    let revoked = file_flag("--revoked", &args.revoked);
+    format!("{}{revoked}{}", checked_switch(args), flag("--stop-etcd", &args.stop_etcd))
+}
+
+fn checked_switch(args: &EtcdSwitchArgs) -> String {
+    format!("{}{}", command(args, "switch"), flag("--etcd-wal", &args.etcd_wal))
 }
 
 /// Returns a verb of `oarlock etcd` with the flags that lead to both clusters, and to the load balancer.
 pub(super) fn command(args: &EtcdSwitchArgs, verb: &str) -> String {
     let EtcdServerArgs { etcd_endpoints, etcd_cacert, etcd_cert, etcd_key, etcd_user, etcd_password_file } =
         &args.etcd;
-    let file = |name: &str, path: &Option<PathBuf>| {
-        flag(name, &path.as_ref().map(|path| path.display().to_string()))
-    };
     let flags = [
         flag("--etcd-endpoints", etcd_endpoints),
-        file("--etcd-cacert", etcd_cacert),
-        file("--etcd-cert", etcd_cert),
-        file("--etcd-key", etcd_key),
+        file_flag("--etcd-cacert", etcd_cacert),
+        file_flag("--etcd-cert", etcd_cert),
+        file_flag("--etcd-key", etcd_key),
         flag("--etcd-user", etcd_user),
-        file("--etcd-password-file", etcd_password_file),
+        file_flag("--etcd-password-file", etcd_password_file),
         flag("--route", &args.route),
     ];
     format!("{} etcd {verb}{}", program_with_connection(), flags.concat())
+}
+
+fn file_flag(name: &str, path: &Option<PathBuf>) -> String {
+    flag(name, &path.as_ref().map(|path| path.display().to_string()))
 }
 
 fn flag(name: &str, value: &Option<String>) -> String {

@@ -13,6 +13,7 @@ use oarlock_client::settings_file::with_scheme;
 use oarlock_client::{Client, Credentials, Tls};
 use oarlock_proto::methods::{RawCodec, UnaryMessage, decode};
 use std::error::Error;
+use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -166,6 +167,12 @@ impl ApiCluster {
     pub(super) fn at(&self, urls: &[String]) -> Result<Self, CommandError> {
         let channels = urls.iter().map(|url| channel(url, &self.tls)).collect::<Result<_, _>>()?;
         Ok(Self { urls: urls.into(), channels, turn: Arc::default(), ..self.clone() })
+    }
+
+    /// Prepares a new connection to one member, without a login. The file has a client certificate and its key.
+    pub(super) fn with_certificate(&self, url: &str, file: &Path) -> Result<Self, CommandError> {
+        let tls = self.tls.clone().certificate(file, file);
+        Self::new(self.name, &[url.to_owned()], Some(tls), None, self.timeout)
     }
 
     /// Makes a call that may be repeated.

@@ -28,7 +28,7 @@ pub(super) fn run(
     to: &Path,
     may_drop: bool,
 ) -> Result<(), CommandError> {
-    VerifiedMark::of(to).remove()?;
+    VerifiedMark::of(to).withdraw()?;
     check_new_file(to)?;
     eprintln!("reading {}", snapshot.display());
     let (mut state, machine) = ScratchState::unpack(snapshot, directory(to), &StopSignal::listen()?)?;

@@ -5,11 +5,14 @@
 //!
 //! In etcd 3.4 and 3.5, the first NOSPACE takes the place of an earlier CORRUPT, and allows deletions again. A refused put
 //! can raise it. So etcd gets a NOSPACE of the same number first.
+//!
+//! On the way back, a further NOSPACE in Oarlock says that a checked export relies on the freeze. Its number is above the
+//! freeze's, so `etcdctl alarm disarm` fails before it gets there.
 
 use super::connection::{ApiCluster, CallResult, ETCD};
 use super::queries::revision_of;
 use crate::args::CommonArgs;
-use crate::commands::way_back::OarlockPosition;
+use crate::commands::way_back::{MarkContent, OarlockPosition, VerifiedMark};
 use crate::error::CommandError;
 use crate::output::{self, say};
 use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
@@ -22,7 +25,13 @@ use tonic::Code;
 
 /// The highest 12 bits in the number of a [`SwitchAlarm`], the next 20 for its cluster, and 16 each for the rest.
 const SWITCH_MARK: u64 = 0x0a7;
+/// The highest 12 bits in the number of the alarm for a checked export.
+const EXPORT_MARK: u64 = 0x0a8;
 const CLUSTER_MASK: u64 = 0xf_ffff;
+
+const EXPORT_ELSEWHERE: &str = "Oarlock stays frozen: an export has passed `verify --way-back`, and would lack later writes.\n\
+    To give up that move, run `oarlock etcd freeze --oarlock --undo` in the directory that has the export's file \
+    *.verified. If that file is lost, and nobody will use the export, add --force";
 
 /// The alarm of one run of `oarlock etcd switch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +92,40 @@ impl ApiCluster {
         Ok(OarlockPosition { cluster_id: header.cluster_id, revision: revision_of(header.revision).get() })
     }
 
+    /// Ties the mark of an export to the freeze at `frozen`, so that `--undo` cannot leave it valid.
+    pub(super) async fn certify_export(
+        &self,
+        mark: &VerifiedMark,
+        frozen: OarlockPosition,
+    ) -> Result<(), CommandError> {
+        // The file gets the number first, so that an interrupted run leaves no alarm without its mark.
+        let number = mark.alarm().unwrap_or_else(|| EXPORT_MARK << 52 | u64::from(rand::random::<u32>()));
+        mark.write(MarkContent { alarm: number, has_passed: false })?;
+        self.set_alarm(number, AlarmType::Nospace, AlarmAction::Activate).await?;
+
+        // An `--undo` before the alarm has not seen it.
+        let present = self.frozen_position().await;
+        if present.as_ref().is_ok_and(|present| *present == frozen) {
+            return mark.write(MarkContent { alarm: number, has_passed: true });
+        }
+        self.thaw(number).await?;
+        present?;
+        Err(CommandError::ConditionFailed("Oarlock has taken writes during the comparison".into()))
+    }
+
+    /// Withdraws the marks of all checked exports, and disarms their alarms. Only `force` goes on without a mark.
+    pub(super) async fn give_up_exports(&self, force: bool) -> Result<(), CommandError> {
+        for number in self.alarms().await?.into_iter().filter(|number| number >> 52 == EXPORT_MARK) {
+            match VerifiedMark::in_working_directory(number) {
+                Some(mark) => mark.withdraw()?,
+                None if force => {}
+                None => return Err(CommandError::ConditionFailed(EXPORT_ELSEWHERE.into())),
+            }
+            self.thaw(number).await?;
+        }
+        Ok(())
+    }
+
     /// Disarms the alarms with this number. CORRUPT goes first, so that it is never listed without its effect.
     pub(super) async fn thaw(&self, number: u64) -> CallResult<()> {
         self.set_alarm(number, AlarmType::Corrupt, AlarmAction::Deactivate).await?;
@@ -108,9 +151,9 @@ impl ApiCluster {
     }
 }
 
-/// Returns true if `freeze` or `switch` has raised the alarm with this number.
+/// Returns true if `freeze`, `switch` or `verify --way-back` has raised the alarm with this number.
 pub(super) fn is_of_move(number: u64) -> bool {
-    number == Alarm::FREEZE.node.get() || number >> 52 == SWITCH_MARK
+    number == Alarm::FREEZE.node.get() || matches!(number >> 52, SWITCH_MARK | EXPORT_MARK)
 }
 
 /// Connects to those endpoints that belong to the operator's cluster of Oarlock.
@@ -176,7 +219,7 @@ pub(super) async fn report_thawed(common: &CommonArgs, cluster: &ApiCluster) -> 
 
 /// Says where an alarm comes from, and what ends it.
 fn describe(number: u64) -> String {
-    if number == Alarm::FREEZE.node.get() {
+    if number == Alarm::FREEZE.node.get() || number >> 52 == EXPORT_MARK {
         "`oarlock etcd freeze` has done that, and its --undo ends it".into()
     } else if number >> 52 == SWITCH_MARK {
         "a switch has done that. Run `oarlock etcd cancel` with that switch's cluster of Oarlock. If that cluster is \

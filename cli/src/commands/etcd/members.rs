@@ -79,6 +79,8 @@ pub(super) struct RunningEtcd {
     etcd: ApiCluster,
     cluster_id: u64,
     members: Vec<RunningMember>,
+    /// Number of all voters, also of those that are down.
+    pub(super) voters: usize,
 }
 
 /// The voters of etcd, by their answers.
@@ -173,15 +175,20 @@ pub(super) async fn find_running(etcd: &ApiCluster, cluster_id: u64) -> Result<R
         )));
     }
 
+    let count = voters.answering.len() + voters.missing.len();
     let mut members = Vec::new();
     for (name, member) in voters.answering {
         let stream = ApiWatch::idle(&member).await?;
         members.push(RunningMember { name, url: member.urls[0].clone(), stream });
     }
-    Ok(RunningEtcd { etcd: etcd.clone(), cluster_id, members })
+    Ok(RunningEtcd { etcd: etcd.clone(), cluster_id, members, voters: count })
 }
 
 impl RunningEtcd {
+    pub(super) fn urls(&self) -> Vec<String> {
+        self.members.iter().map(|member| member.url.clone()).collect()
+    }
+
     /// Returns true if all members answer, also after the time that a signal needs.
     pub(super) async fn all_keep_running(&self) -> bool {
         for pause in [Duration::ZERO, SIGNAL_TIME] {
@@ -208,7 +215,7 @@ impl RunningEtcd {
     /// # Errors
     /// A member has reported a write after `sealed`.
     pub(super) async fn wait_until_stopped(self, sealed: Revision) -> Result<(), CommandError> {
-        let Self { etcd, cluster_id, mut members } = self;
+        let Self { etcd, cluster_id, mut members, .. } = self;
         let is_vacant = async |url: &str| {
             matches!(probe(&etcd, cluster_id, url).await, AddressState::Vacant | AddressState::OtherCluster)
         };

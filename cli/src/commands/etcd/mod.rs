@@ -4,9 +4,9 @@
 //! | --- | --- |
 //! | `import`, `written_keys`, `summary`, `export`, `users` | convert files |
 //! | `connection`, `queries`, `watch` | speak etcd's API, with etcd and with Oarlock |
-//! | `verify` | compare |
+//! | `verify`, `revocations` | compare |
 //! | `follower`, `spool`, `follow` | keep Oarlock up to date with a running etcd |
-//! | `freeze`, `members`, `switch`, `switch_run`, `scripts`, `advice` | hand over |
+//! | `freeze`, `members`, `switch`, `switch_run`, `wal_check`, `scripts`, `advice` | hand over |
 
 #![allow(clippy::result_large_err, reason = "tonic returns `Status`, which is large, by value")]
 
@@ -19,6 +19,7 @@ mod freeze;
 mod import;
 mod members;
 mod queries;
+mod revocations;
 mod scripts;
 mod spool;
 mod summary;
@@ -26,12 +27,13 @@ mod switch;
 mod switch_run;
 mod users;
 mod verify;
+mod wal_check;
 mod watch;
 mod written_keys;
 
 use crate::args::{CommonArgs, EtcdVerb};
 use crate::commands::snapshot::progress_bar;
-use crate::commands::way_back::OarlockPosition;
+use crate::commands::way_back::{OarlockPosition, VerifiedMark};
 use crate::error::{CommandError, ExitResult};
 use connection::ApiCluster;
 use oarlock_etcd_files::{EtcdDatabase, EtcdFileError, EtcdRow, OpenEvent, RowChange};
@@ -49,11 +51,11 @@ pub async fn run(common: &CommonArgs, verb: EtcdVerb) -> ExitResult {
         EtcdVerb::Export { snapshot, to, drop_unsupported } => {
             export::run(common, &snapshot, &to, drop_unsupported)?
         }
-        EtcdVerb::Verify { sources, etcd, way_back: true, .. } => {
+        EtcdVerb::Verify { sources, etcd, way_back: true, revoked, .. } => {
             let etcd = etcd.etcd_endpoints.is_some().then(|| ApiCluster::etcd(common, &etcd)).transpose()?;
-            Box::pin(verify::export::run(common, &sources, etcd)).await?;
+            Box::pin(verify::export::run(common, &sources, etcd, revoked.as_deref())).await?;
         }
-        EtcdVerb::Verify { sources, etcd, skip_history, whole_history, way_back: false } => {
+        EtcdVerb::Verify { sources, etcd, skip_history, whole_history, way_back: false, .. } => {
             let source = if sources.is_empty() {
                 VerifiedSource::Server(Box::new(ApiCluster::etcd(common, &etcd)?))
             } else if etcd.etcd_endpoints.is_none() {
@@ -80,8 +82,8 @@ pub async fn run(common: &CommonArgs, verb: EtcdVerb) -> ExitResult {
         EtcdVerb::Cancel { etcd, route } => {
             switch::cancel(common, ApiCluster::etcd(common, &etcd)?, route.as_deref()).await?
         }
-        EtcdVerb::Freeze { oarlock: true, undo, .. } => freeze_oarlock(common, undo).await?,
-        EtcdVerb::Freeze { etcd, oarlock: false, undo } => {
+        EtcdVerb::Freeze { oarlock: true, undo, force, .. } => freeze_oarlock(common, undo, force).await?,
+        EtcdVerb::Freeze { etcd, oarlock: false, undo, .. } => {
             let cluster = ApiCluster::etcd(common, &etcd)?;
             if undo { freeze::undo(common, &cluster).await? } else { freeze::run(common, &cluster).await? }
         }
@@ -90,9 +92,22 @@ pub async fn run(common: &CommonArgs, verb: EtcdVerb) -> ExitResult {
 }
 
 /// Freezes the cluster of Oarlock for an export, or ends that freeze.
-pub(super) async fn freeze_oarlock(common: &CommonArgs, undo: bool) -> Result<(), CommandError> {
+pub(super) async fn freeze_oarlock(common: &CommonArgs, undo: bool, force: bool) -> Result<(), CommandError> {
     let cluster = freeze::own_cluster(common).await?;
-    if undo { freeze::undo(common, &cluster).await } else { freeze::run(common, &cluster).await }
+    if !undo {
+        return freeze::run(common, &cluster).await;
+    }
+    cluster.give_up_exports(force).await?;
+    freeze::undo(common, &cluster).await
+}
+
+/// Notes in the cluster of Oarlock and in `mark` that an export has its state at `frozen`.
+pub(super) async fn certify_export(
+    common: &CommonArgs,
+    mark: &VerifiedMark,
+    frozen: OarlockPosition,
+) -> Result<(), CommandError> {
+    freeze::own_cluster(common).await?.certify_export(mark, frozen).await
 }
 
 /// Returns the state at which the cluster of Oarlock is frozen. Fails if it takes writes.

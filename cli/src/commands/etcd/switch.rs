@@ -8,13 +8,14 @@
 //! | sealing Oarlock; stopping etcd | neither | Oarlock's word that this attempt never opens; then disarming |
 //! | opening Oarlock | Oarlock | an export |
 
-use super::advice::{advise_repeating, ways_on, with_advice};
+use super::advice::{advise_repeating, command, same_switch, ways_on, with_advice};
 use super::connection::ApiCluster;
 use super::follower::MovePair;
-use super::freeze;
+use super::freeze::{self, SwitchAlarm};
 use super::members::{self, AddressState, RunningEtcd};
 use super::scripts::{ClientRoute, route_clients, run_in_shell};
 use super::switch_run::{SwitchRun, end_attempt};
+use super::wal_check::{LoggedFreeze, MemberWals};
 use crate::args::{CommonArgs, EtcdSwitchArgs};
 use crate::error::CommandError;
 use crate::output::{self, say};
@@ -48,6 +49,7 @@ pub(super) async fn run(common: &CommonArgs, args: &EtcdSwitchArgs) -> Result<()
     } else {
         let sealed = if args.etcd_is_stopped {
             check_stopped(&pair, &progress).await?;
+            check_attempt_in_wals(&pair, &progress, args).await?;
             SealedAttempt { attempt: progress.attempt, paused: None }
         } else {
             stop_etcd(&pair, progress, args).await?
@@ -148,6 +150,46 @@ async fn check_stopped(pair: &MovePair, progress: &ProgressResponse) -> Result<(
     }
 }
 
+/// Checks the logs for all alarms of the sealed attempt, because only the interrupted run knew its own.
+async fn check_attempt_in_wals(
+    pair: &MovePair,
+    progress: &ProgressResponse,
+    args: &EtcdSwitchArgs,
+) -> Result<(), CommandError> {
+    let Some(command) = &args.etcd_wal else { return Ok(()) };
+    let urls = pair.etcd.urls.to_vec();
+    let wals = MemberWals { command, cluster_id: progress.etcd_cluster_id, voters: urls.len(), urls };
+
+    let own_cluster = pair.oarlock.header().await?.cluster_id;
+    let attempt = progress.attempt;
+    let logged = wals.read_freeze(move |number| SwitchAlarm(number).attempt_of(own_cluster) == Some(attempt));
+    require_unbroken(pair, args, logged.await).await
+}
+
+/// Fails unless the logs of the stopped etcd show a freeze that has lasted.
+async fn require_unbroken(
+    pair: &MovePair,
+    args: &EtcdSwitchArgs,
+    logged: Result<LoggedFreeze, CommandError>,
+) -> Result<(), CommandError> {
+    if logged.map_err(|error| with_advice(error, &ways_on(args)))? == LoggedFreeze::Unbroken {
+        return Ok(());
+    }
+
+    // The seal is stale, and must not let a later run without --etcd-wal open Oarlock.
+    let cancelled = pair.step(&EtcdMoveOp::Cancel).await;
+    let error = CommandError::ConditionFailed(format!(
+        "somebody has disarmed etcd's alarm, so Oarlock may lack etcd's last writes, and stays closed. Start etcd again\n  \
+         to finish while etcd runs: {}\n  to go back while etcd runs: {}",
+        same_switch(args),
+        command(args, "cancel")
+    ));
+    Err(match cancelled {
+        Ok(_) => error,
+        Err(failure) => with_advice(error, &format!("Do not use --etcd-is-stopped. {failure}")),
+    })
+}
+
 /// Freezes etcd, seals Oarlock, and waits until etcd has stopped.
 async fn stop_etcd(
     pair: &MovePair,
@@ -173,6 +215,7 @@ async fn stop_etcd(
         return Err(run.go_back(alarm, error).await);
     }
 
+    let wals = run.member_wals(&members);
     members.watch_writes_after(run.applied);
     eprintln!("Oarlock has all of etcd's data, up to revision {}", run.applied);
     let stopping = async {
@@ -190,10 +233,15 @@ async fn stop_etcd(
             return Err(CommandError::ConditionFailed(format!("interrupted, and etcd is frozen\n{}", ways_on(args))));
         }
     };
-    match stopped {
-        Ok(()) => Ok(SealedAttempt { attempt: run.progress.attempt, paused }),
-        Err(error) => Err(run.go_back(alarm, error).await),
+    if let Err(error) = stopped {
+        return Err(run.go_back(alarm, error).await);
     }
+
+    if let Some(wals) = wals {
+        let reading = wals.read_freeze(move |number| number == alarm.0);
+        require_unbroken(pair, args, stop.run_unless_stopped("reading etcd's logs", reading).await).await?;
+    }
+    Ok(SealedAttempt { attempt: run.progress.attempt, paused })
 }
 
 /// Runs the operator's command. Fails only if that has failed, and has stopped no member.

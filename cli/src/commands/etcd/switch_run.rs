@@ -6,8 +6,10 @@ use super::follower::{BEGIN_AGAIN, MovePair, check_users, replay_error};
 use super::freeze::{self, SwitchAlarm};
 use super::members::{self, RunningEtcd};
 use super::queries::{LeaseTimes, revision_of};
+use super::revocations;
 use super::scripts::{ClientRoute, route_clients};
 use super::verify;
+use super::wal_check::MemberWals;
 use super::watch::ChangeFeed;
 use crate::args::EtcdSwitchArgs;
 use crate::error::CommandError;
@@ -105,6 +107,7 @@ impl<'a> SwitchRun<'a> {
         if !is_resumed {
             self.check_keys().await?;
         }
+        self.check_revocations().await?;
 
         // The first round asks for every lease, which may take long. The second one leaves little for the freeze.
         eprintln!("reading etcd's leases");
@@ -113,8 +116,28 @@ impl<'a> SwitchRun<'a> {
         self.copy_leases().await?;
 
         let members = members::find_running(etcd, self.progress.etcd_cluster_id).await?;
+        if let Some(wals) = self.member_wals(&members) {
+            wals.check_readable().await?;
+        }
         while self.catch_up().await? > CLOSE_ENOUGH {}
         Ok((SwitchAlarm::draw(cluster_id, self.progress.attempt), members))
+    }
+
+    async fn check_revocations(&self) -> Result<(), CommandError> {
+        let Some(list) = &self.args.revoked else {
+            revocations::warn_unchecked(&self.pair.etcd.urls);
+            return Ok(());
+        };
+        // As a local error, it gets the advice to repeat the switch.
+        let checked = revocations::check_refused(&self.pair.oarlock, list).await;
+        checked.map_err(|error| CommandError::Local(error.to_string()))
+    }
+
+    /// Returns the logs of these members, if the operator has named a command for them.
+    pub(super) fn member_wals(&self, members: &RunningEtcd) -> Option<MemberWals<'a>> {
+        let command = self.args.etcd_wal.as_deref()?;
+        let cluster_id = self.progress.etcd_cluster_id;
+        Some(MemberWals { command, cluster_id, urls: members.urls(), voters: members.voters })
     }
 
     /// Reads the times to live that are not known yet, and passes them on.

@@ -1,8 +1,8 @@
 //! Checks that an export has Oarlock's last write.
 
 use crate::args::CommonArgs;
-use crate::commands::etcd::frozen_position;
-use crate::commands::way_back::OarlockPosition;
+use crate::commands::etcd::{certify_export, frozen_position};
+use crate::commands::way_back::{OarlockPosition, VerifiedMark};
 use crate::error::CommandError;
 use crate::output::{self, say};
 use serde_json::json;
@@ -18,8 +18,11 @@ pub(super) fn write_origin(export: &Path, origin: OarlockPosition) -> Result<(),
         .map_err(|error| CommandError::local("write", &file, error))
 }
 
-/// Checks that Oarlock is frozen at the state of the export.
+/// Checks that Oarlock is frozen at the state of the export, and marks the export.
 pub(super) async fn check_export_is_final(common: &CommonArgs, export: &Path) -> Result<(), CommandError> {
+    let mark = VerifiedMark::of(export);
+    mark.withdraw()?;
+
     let file = export.join(ORIGIN_FILE);
     let origin = std::fs::read(&file).and_then(|text| Ok(serde_json::from_slice::<OarlockPosition>(&text)?));
     let origin = origin.map_err(|error| CommandError::local("read", &file, error))?;
@@ -34,6 +37,7 @@ pub(super) async fn check_export_is_final(common: &CommonArgs, export: &Path) ->
             origin.revision, frozen.revision
         )));
     }
+    certify_export(common, &mark, frozen).await?;
 
     if common.is_json() {
         output::print_json(&json!({ "frozen": true, "revision": frozen.revision }));

@@ -35,12 +35,8 @@ pub async fn run(common: &CommonArgs, verb: ZooKeeperVerb) -> ExitResult {
     match verb {
         ZooKeeperVerb::Import { files, to, settings } => import::run(common, &files, &to, &settings)?,
         ZooKeeperVerb::Verify { files, server, way_back: true, .. } if server.is_empty() => {
-            let export = export_directory(&files)?;
-            let mark = VerifiedMark::of(export);
-            mark.remove()?;
-            let checked = handover::check_export_is_final(common, export).await;
+            let checked = handover::check_export_is_final(common, export_directory(&files)?).await;
             checked.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
-            mark.write()?;
         }
         ZooKeeperVerb::Verify {
             files,
@@ -74,9 +70,9 @@ pub async fn run(common: &CommonArgs, verb: ZooKeeperVerb) -> ExitResult {
                 verify::run(common, &files, &servers).await.map_err(advise)?;
             }
         }
-        ZooKeeperVerb::Freeze { undo } => super::etcd::freeze_oarlock(common, undo).await?,
+        ZooKeeperVerb::Freeze { undo, force } => super::etcd::freeze_oarlock(common, undo, force).await?,
         ZooKeeperVerb::Export { snapshot, to, drop_unsupported } => {
-            VerifiedMark::of(&to).remove()?;
+            VerifiedMark::of(&to).withdraw()?;
             export::run(common, &snapshot, &to, drop_unsupported)?
         }
     }

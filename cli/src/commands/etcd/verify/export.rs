@@ -12,46 +12,65 @@ use super::{DifferenceList, EtcdComparison, VerifiedSource, is_unlisted};
 use crate::args::CommonArgs;
 use crate::commands::etcd::advice::with_advice;
 use crate::commands::etcd::connection::ApiCluster;
-use crate::commands::etcd::{freeze, members, open};
+use crate::commands::etcd::{freeze, members, open, revocations};
 use crate::commands::way_back::{VerifiedMark, check_oarlock_stopped};
 use crate::error::CommandError;
 use oarlock_etcd_files::{EtcdDatabase, RowChange};
 use oarlock_types::Revision;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const EXPORT_AGAIN: &str = "Do not stop Oarlock, and send no clients to etcd. To go on, delete the export, and begin again \
     with `oarlock etcd freeze --oarlock`. To stay with Oarlock, add --undo";
 const RESTORE_AGAIN: &str = "Send no clients to etcd yet. Start all its members from the export, with `etcdutl snapshot \
     restore` and new data directories, and run this command again";
+const VERIFY_AGAIN: &str =
+    "Send no clients to etcd yet. When the cause is gone, repeat `oarlock etcd verify`";
 
 /// Compares an export with Oarlock, or with `etcd` if that is named.
 pub(in crate::commands::etcd) async fn run(
     common: &CommonArgs,
     files: &[PathBuf],
     etcd: Option<ApiCluster>,
+    revoked: Option<&Path>,
 ) -> Result<(), CommandError> {
     let [file] = files else {
         return Err(CommandError::Usage("--way-back takes one file, the export".into()));
     };
     let mark = VerifiedMark::of(file);
     if etcd.is_none() {
-        mark.remove()?;
+        mark.withdraw()?;
     }
 
     let export = open(files, &std::env::temp_dir()).map_err(|error| with_advice(error, EXPORT_AGAIN))?;
     let source = VerifiedSource::File(Box::new(export));
     let Some(etcd) = etcd else {
-        compare_with_oarlock(common, &source).await.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
-        return mark.write();
+        let compared = compare_with_oarlock(common, &source, &mark).await;
+        return compared.map_err(|error| with_advice(error, EXPORT_AGAIN));
     };
 
     let stopped = check_oarlock_stopped(common, &etcd.urls).await;
     stopped.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
     mark.require("oarlock etcd freeze --oarlock")?;
-    compare_with_etcd(common, &source, etcd).await.map_err(|error| with_advice(error, RESTORE_AGAIN))
+    compare_with_etcd(common, &source, &etcd).await.map_err(|error| with_advice(error, RESTORE_AGAIN))?;
+
+    let Some(list) = revoked else {
+        revocations::warn_unchecked(&common.endpoints);
+        return Ok(());
+    };
+    let checking = async {
+        for (_, member) in members::all_voters(&etcd).await? {
+            revocations::check_refused(&member, list).await?;
+        }
+        Ok(())
+    };
+    checking.await.map_err(|error| with_advice(error, VERIFY_AGAIN))
 }
 
-async fn compare_with_oarlock(common: &CommonArgs, source: &VerifiedSource) -> Result<(), CommandError> {
+async fn compare_with_oarlock(
+    common: &CommonArgs,
+    source: &VerifiedSource,
+    mark: &VerifiedMark,
+) -> Result<(), CommandError> {
     let VerifiedSource::File(export) = source else { unreachable!("an export is a file") };
     let oarlock = freeze::own_cluster(common).await?;
     let frozen = oarlock.frozen_position().await?;
@@ -71,11 +90,8 @@ async fn compare_with_oarlock(common: &CommonArgs, source: &VerifiedSource) -> R
     own.retain(|id, ttl_ms| !exported.contains_key(id) && !is_unlisted(*ttl_ms));
     comparison.differences.extend(own.keys().map(|id| format!("lease {:x} is not in the export", id.get())));
 
-    // The comparison may have taken long.
-    if oarlock.frozen_position().await? != frozen {
-        return Err(CommandError::ConditionFailed("Oarlock has taken writes during the comparison".into()));
-    }
-    comparison.print(common)
+    comparison.print(common)?;
+    oarlock.certify_export(mark, frozen).await
 }
 
 /// Checks that the export ends at Oarlock's revision. It may go beyond that only to delete the keys of dropped sessions.
@@ -101,7 +117,7 @@ fn check_revision(export: &EtcdDatabase, revision: Revision) -> Result<(), Comma
 async fn compare_with_etcd(
     common: &CommonArgs,
     source: &VerifiedSource,
-    etcd: ApiCluster,
+    etcd: &ApiCluster,
 ) -> Result<(), CommandError> {
     let revision = source.revision().await?;
     // The etcd from before the move may have the same keys, but takes no writes.
@@ -111,7 +127,7 @@ async fn compare_with_etcd(
     comparison.compare_users().await?;
 
     // A member that has started from an old data directory may join the others unnoticed.
-    for (name, member) in members::all_voters(&etcd).await? {
+    for (name, member) in members::all_voters(etcd).await? {
         let found = member.revision().await?;
         let mut differences = DifferenceList::default();
         if found < revision {
