@@ -23,10 +23,11 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(HERE.parent / "cluster"))
 
 from members import TIMEOUT, SteadyCluster
-from wrapper_cases import END_IN_OUTAGE, FOLLOWERS, JOBS, SURROUNDINGS, SWITCHING_JOBS, WrapperCase, all_pairs
+from wrapper_cases import END_IN_OUTAGE, EXPIRY_IN_OUTAGE, FOLLOWERS, ITEM_EVENTS, JOBS, SURROUNDINGS, SWITCHING_JOBS, WrapperCase, all_pairs
 from wrapper_followers import check_follower
+from wrapper_items import check_item
 from wrapper_rules import WrapperCheck, reference_of
-from wrapper_surroundings import check_end_in_outage, check_surroundings
+from wrapper_surroundings import check_end_in_outage, check_expiry_in_outage, check_surroundings
 from wrapper_terminal import UserTerminal, WrapperTestbed
 
 NAMESPACES = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
@@ -85,6 +86,10 @@ def play(testbed: WrapperTestbed, case: WrapperCase, reference: Callable[[Wrappe
                 check_surroundings(terminal, case)
             elif case.event == END_IN_OUTAGE:
                 check_end_in_outage(terminal, case, testbed.programs)
+            elif case.event == EXPIRY_IN_OUTAGE:
+                check_expiry_in_outage(terminal, case, testbed.programs)
+            elif case.event in ITEM_EVENTS:
+                check_item(terminal, case)
             else:
                 WrapperCheck(terminal, case, reference).run()
         except (AssertionError, OSError, ValueError) as error:

@@ -78,6 +78,13 @@ SURROUNDINGS = [IGNORED_SIGCHLD, FOREIGN_PROC, SIGNALLED_HELPERS]
 # The job's first act is to suspend the wrapper, which has had no time to tell the keeper anything.
 EARLY_SUSPENSION = "SIGSTOP to the wrapper at the start"
 END_IN_OUTAGE = "end while the cluster is down"
+EXPIRY_IN_OUTAGE = "expiry while the cluster is down"
+# Events around the item of `queue run`, which must be neither lost nor done twice.
+FINISH_IN_DRAIN = "end after SIGTERM to the wrapper"
+GIVE_UP_AFTER_DRAIN = "exit code 0 for the SIGTERM after --drain"
+GIVE_UP_IN_DRAIN = [f"exit code 0 for {event}" for event in ["Ctrl-C", "SIGTERM to the group", "SIGTERM to the unit"]]
+PENDING_RESULT = "end of an item while the cluster is down"
+ITEM_EVENTS = [FINISH_IN_DRAIN, GIVE_UP_AFTER_DRAIN, *GIVE_UP_IN_DRAIN, PENDING_RESULT]
 
 
 class WrapperCase(NamedTuple):
@@ -125,6 +132,8 @@ def all_pairs(seed: int, jobs: Sequence[str], users: Sequence[str]) -> list[Wrap
     cases += [WrapperCase("lock", "plain", event, "file", users[0]) for event in SURROUNDINGS if event != FOREIGN_PROC]
     cases += [WrapperCase(command, "plain", EARLY_SUSPENSION, "file", users[0]) for command in EXCLUSIVE]
     cases += [WrapperCase(command, "plain", END_IN_OUTAGE, "file", users[0]) for command in ["lock", "elect run", "ephemeral"]]
+    cases += [WrapperCase(command, "plain", EXPIRY_IN_OUTAGE, "file", users[0]) for command in ["lock", RUNBOOK]]
+    cases += [WrapperCase("queue run", "plain", event, "file", users[0]) for event in ITEM_EVENTS]
     # A shell runs its trap after any deadly signal, and a runbook passes none on.
     cases.append(WrapperCase(RUNBOOK, "traps", "SIGUSR1 to the group", "terminal", users[0]))
     if "su" in jobs:

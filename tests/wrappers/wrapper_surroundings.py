@@ -6,8 +6,8 @@ from pathlib import Path
 
 from members import SteadyCluster
 from wrapped_job import EXIT_CODE
-from wrapper_cases import FOREIGN_PROC, IGNORED_SIGCHLD, SIGNALLED_HELPERS, WRAPPERS, WrapperCase
-from wrapper_rules import JobRun, require
+from wrapper_cases import FOREIGN_PROC, IGNORED_SIGCHLD, RUNBOOK, SIGNALLED_HELPERS, WRAPPERS, WrapperCase
+from wrapper_rules import SHORT_TTL, JobRun, require
 from wrapper_terminal import UserTerminal
 
 PARENTS = {
@@ -41,3 +41,16 @@ def check_end_in_outage(terminal: UserTerminal, case: WrapperCase, programs: Pat
         run.finish()
         status = terminal.status()
     require(status == EXIT_CODE, 3, f"the script saw {status}")
+
+
+def check_expiry_in_outage(terminal: UserTerminal, case: WrapperCase, programs: Path) -> None:
+    """Checks that the job is asked to stop before the end of the session kills it."""
+    terminal.write("steps.toml", 'name = "steps"\n[[step]]\nname = "job"\nrun = "exec ./job"\n')
+    command = "" if case.command == RUNBOOK else "-- ./job"
+    with SteadyCluster(programs, 1) as cluster:
+        member = cluster.members["n1"]
+        line = f"oarlock --endpoints {member.url} {WRAPPERS[case.command].words} --ttl {SHORT_TTL}s {command}"
+        run = JobRun(terminal, case, line)
+        member.kill()
+        terminal.wait(lambda: not run.is_working(), "rule 1: the job's end")
+    require(run.notes().count("SIGTERM") == 1, 2, "the job was not asked to stop")

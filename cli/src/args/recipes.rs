@@ -84,6 +84,9 @@ pub struct QueueRunArgs {
     /// Session timeout: another worker gets the item this long after a crash.
     #[arg(long, default_value = "10s", value_parser = crate::text::time)]
     pub ttl: Duration,
+    /// Time for finishing the item after a signal. Then the command is stopped, and the item is given back.
+    #[arg(long, default_value = "5s", value_parser = crate::text::time)]
+    pub drain: Duration,
     /// Time limits of the command.
     #[command(flatten)]
     pub limits: CommandLimits,

@@ -96,16 +96,19 @@ pub(super) struct KeeperReport {
     pub is_cut_off: bool,
     /// True if the command's whole process group has got SIGINT.
     pub has_seen_sigint: bool,
+    /// True if others have sent the witness a signal, which may have reached the command, too.
+    pub may_be_signalled: bool,
 }
 
 impl KeeperReport {
     fn to_line(self) -> String {
-        format!("{} {}\n", self.is_cut_off, self.has_seen_sigint)
+        format!("{} {} {}\n", self.is_cut_off, self.has_seen_sigint, self.may_be_signalled)
     }
 
     pub(super) fn parse(line: &str) -> Option<Self> {
-        let (is_cut_off, has_seen_sigint) = line.split_once(' ')?;
-        Some(Self { is_cut_off: is_cut_off.parse().ok()?, has_seen_sigint: has_seen_sigint.parse().ok()? })
+        let mut words = line.split(' ');
+        let mut flag = || words.next()?.parse().ok();
+        Some(Self { is_cut_off: flag()?, has_seen_sigint: flag()?, may_be_signalled: flag()? })
     }
 }
 

@@ -2,12 +2,14 @@
 //! outlives the hold, whatever happens to this program: a [`keeper`] process makes sure of it.
 
 mod canary;
+mod drain;
 mod job;
 mod keeper;
 mod supervision;
 mod tree;
 mod witness;
 
+pub use drain::supervise_with_drain;
 pub use keeper::main as keep;
 
 use crate::args::CommandLimits;
@@ -414,6 +416,17 @@ pub async fn supervise(
     stop: &StopSignal,
     lost: impl Future<Output = String>,
 ) -> Result<CommandEnd, CommandError> {
+    supervise_until(&mut running, session, stop, lost, stop.requested()).await
+}
+
+/// Like [`supervise`], but interrupts the command when `must_stop` completes.
+async fn supervise_until(
+    running: &mut RunningCommand,
+    session: &Session,
+    stop: &StopSignal,
+    lost: impl Future<Output = String>,
+    must_stop: impl Future<Output = ()>,
+) -> Result<CommandEnd, CommandError> {
     let mut loss = std::pin::pin!(cause_of_loss(session, lost));
 
     tokio::select! {
@@ -423,7 +436,7 @@ pub async fn supervise(
             let end = if is_cut_off { CommandEnd::CutOff } else { CommandEnd::Done };
             return code.map(end);
         }
-        () = stop.requested() => {}
+        () = must_stop => {}
         cause = &mut loss => {
             running.end_after_loss(&cause).await;
             return Ok(CommandEnd::Lost(cause));
@@ -467,7 +480,7 @@ pub fn end_notice(timeout: Duration) -> Duration {
 }
 
 /// Completes shortly before the session can expire, early enough to end a command that relies on it.
-async fn session_expires(session: &Session) -> String {
+pub async fn session_expires(session: &Session) -> String {
     let notice = end_notice(session.timeout());
     loop {
         let left = session.valid_for().saturating_sub(notice);

@@ -131,7 +131,11 @@ impl HoldKeeper {
     }
 
     pub(super) fn report(&self) -> KeeperReport {
-        KeeperReport { is_cut_off: self.has_cut_off, has_seen_sigint: self.witness.has_seen(Signal::SIGINT) }
+        KeeperReport {
+            is_cut_off: self.has_cut_off,
+            has_seen_sigint: self.witness.has_seen(Signal::SIGINT),
+            may_be_signalled: self.witness.is_disturbed(),
+        }
     }
 
     fn witnessed_request(&self) -> Option<WitnessedRequest> {

@@ -144,6 +144,11 @@ pub(super) fn pending_signals(process: Pid) -> SigSet {
     signals_in(&status(process), ["ShdPnd:", "SigPnd:"])
 }
 
+/// Returns whether [`pending_signals`] works on this system.
+pub(super) fn shows_signals() -> bool {
+    status(getpid()).contains("ShdPnd:")
+}
+
 fn status(process: Pid) -> String {
     if is_proc_foreign() {
         return String::new();

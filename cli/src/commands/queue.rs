@@ -122,8 +122,8 @@ async fn claim_in_time(worker: &mut Worker, args: &QueueRunArgs) -> Result<Claim
     Ok(tokio::time::timeout(patience, worker.claim()).await.map_err(none)??)
 }
 
-/// Runs the command for an item. Returns its exit code, or 0 after an interrupt: the item is then put back, and the
-/// attempt does not count.
+/// Runs the command for an item. Returns its exit code, or 0 after an interrupt: an unfinished item is then put
+/// back, and the attempt does not count.
 async fn process_item(
     common: &CommonArgs,
     session: &Session,
@@ -150,7 +150,7 @@ async fn process_item(
             let _ = input.write_all(&payload).await;
         }
     });
-    let ended = child::supervise(running, session, stop, child::session_lost(session)).await?;
+    let ended = child::supervise_with_drain(running, session, stop, args.drain).await?;
     feeding.abort();
     let (id, attempt) = (claim.id().to_owned(), claim.attempt());
     let is_cut_off = matches!(ended, CommandEnd::CutOff(_));
@@ -163,7 +163,7 @@ async fn process_item(
             let fate = claim.fail_for(&reason, args.pause).await;
             (code, fate.map(|fate| if fate == Fate::Dead { "dead" } else { "again" }))
         }
-        // A signal to end may have reached the command, too.
+        // Deployments must not set an item aside, nor lose one whose command has only obeyed a signal.
         CommandEnd::Done(code) | CommandEnd::CutOff(code) | CommandEnd::Interrupted(code) => {
             (code, claim.release().await.map(|()| "given back"))
         }

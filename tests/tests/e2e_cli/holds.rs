@@ -137,7 +137,8 @@ async fn a_worker_that_is_told_to_end_gives_its_item_back() {
     oarlock.text(&["queue", "put", "/q", "x"]);
     for round in 0..4 {
         let file = cluster.directory().join(format!("work-{round}"));
-        let mut held = Held::start(&oarlock, &["queue", "run", "/q", "--count", "0"], BEATS, file);
+        let mut held =
+            Held::start(&oarlock, &["queue", "run", "/q", "--count", "0", "--drain", "100ms"], BEATS, file);
         held.signal(Signal::SIGTERM);
         assert_eq!(held.ended().code(), Some(0));
         let item = oarlock.json(&["queue", "ls", "/q"]);

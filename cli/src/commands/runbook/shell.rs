@@ -2,7 +2,7 @@
 
 use super::file::ShellLine;
 use super::program;
-use crate::child::CommandSpec;
+use crate::child::{self, CommandSpec};
 use crate::error::CommandError;
 use crate::guard::format_token;
 use crate::stop::StopSignal;
@@ -108,6 +108,10 @@ impl StepShell<'_> {
                 running.end(TIMEOUT_GRACE, self.stop.requested_twice()).await?;
                 return Err(error);
             }
+            (lock, cause) = self.lock_expires() => {
+                running.end_after_loss(&cause).await;
+                return Err(lock.loss());
+            }
             () = tokio::time::sleep(timeout) => {
                 running.end(TIMEOUT_GRACE, self.stop.requested_twice()).await?;
                 None
@@ -120,6 +124,12 @@ impl StepShell<'_> {
             return Err(error);
         }
         Ok(code)
+    }
+
+    /// Completes with the lock and the cause shortly before the keeper would kill the command without warning.
+    async fn lock_expires(&self) -> (&RunbookLock, String) {
+        let Some(lock) = self.lock else { return std::future::pending().await };
+        (lock, child::session_expires(&lock.session).await)
     }
 }
 
