@@ -1,7 +1,7 @@
 //! barrier: blocks processes until a barrier is lifted, or until enough of them have arrived.
 
 use super::listing::print_list;
-use super::lock;
+use super::{lock, lock_intent};
 use crate::args::{BarrierEnterArgs, BarrierVerb, CommandLimits, CommonArgs};
 use crate::child::{self, CommandEnd, CommandSpec};
 use crate::error::{CommandError, ExitResult};
@@ -116,6 +116,9 @@ async fn wait(common: &CommonArgs, key: String, patience: Option<Duration>) -> E
 async fn enter(common: &CommonArgs, mut args: BarrierEnterArgs) -> ExitResult {
     if args.size == 0 {
         return Err(CommandError::Usage("--size must be at least 1".into()));
+    }
+    if args.command.is_empty() {
+        lock_intent::warn_of_program_as_name(&args.path, &format!("barrier enter PATH --size {}", args.size));
     }
     let stop = StopSignal::listen_as_wrapper()?;
     let (session, outage) =

@@ -5,7 +5,7 @@ use crate::args::{AcquireArgs, CommonArgs, HoldArgs, LockArgs, LockRunArgs, Lock
 use crate::child::{self, CommandSpec};
 use crate::error::CommandError;
 use crate::guard;
-use crate::output::escaped_line;
+use crate::output::{self, escaped_line};
 use crate::stop::StopSignal;
 use crate::text;
 use futures::StreamExt;
@@ -84,6 +84,12 @@ fn check_names(names: &[String]) -> Result<(), CommandError> {
 /// Holds part of a semaphore.
 pub async fn semaphore(common: &CommonArgs, args: SemaphoreArgs) -> Result<ExitCode, CommandError> {
     let capacity = capacity(&args.name, args.capacity.as_deref())?;
+    if args.hold.command.is_empty() {
+        if let Some(advice) = lock_intent::advice_for_verb(&args.name, None) {
+            output::warn_early(&format!("`{}` is taken as the name of a semaphore. {advice}", args.name));
+        }
+        lock_intent::warn_of_program_as_name(&args.name, &format!("semaphore NAME {capacity}"));
+    }
     let stop = StopSignal::listen_as_wrapper()?;
     let (session, acquire) = open_for(common, &OnceCell::new(), &args.hold.acquire, &stop).await?;
     let lock = session.semaphore(args.name.clone(), capacity).weight(args.weight);

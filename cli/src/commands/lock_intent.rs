@@ -97,9 +97,10 @@ fn warn_of_verb_behind_name(name: &str, verb: &str) {
     }
 }
 
-/// Warns of `lock staus deploy`. It is not refused, because `stats` is as close to that verb.
+/// Warns of `lock staus deploy` and `lock lock deploy`. They are not refused, because `stats` is as close to that verb.
 fn warn_of_mistyped_verb(word: &str, name: &str) {
-    if let Some(intent) = intent_of_any_typo(word) {
+    let intent = if word == "lock" { Some(LockIntent::Hold) } else { intent_of_any_typo(word) };
+    if let Some(intent) = intent {
         warn_early(&format!("`{word}` is taken as the name of a lock. {}", advice(intent, Some(name))));
     }
 }
@@ -128,6 +129,16 @@ pub fn check_program_as_word(line: &str, filler: &str, word: &str) -> Result<(),
     }
     warn_early(&advice);
     Ok(())
+}
+
+/// Warns if the name in a line without a command is the path of a program. `line` is the line that would run it.
+pub fn warn_of_program_as_name(name: &str, line: &str) {
+    if name.contains('/') && is_program(name) {
+        let quoted = shell_word(name);
+        warn_early(&format!(
+            "{quoted} is a program, but is not run. To run it, type: oarlock {line} -- {quoted}"
+        ));
+    }
 }
 
 /// Returns advice for somebody who typed `word` as a verb of `semaphore`, which has none.

@@ -18,7 +18,7 @@ const WRAPPERS: [&str; 10] = [
     "ephemeral NAME v",
     "barrier raise NAME",
     "barrier enter NAME --size 1",
-    "queue run NAME",
+    "queue run NAME --drain 0s",
     "service register web NAME --drain 0s",
     "pool join NAME --instance i",
 ];
@@ -313,6 +313,10 @@ async fn a_word_that_was_probably_no_name_gets_advice() {
     }
     for (words, advice, success) in [
         ("lock d release", "lock revoke d CLAIM", "you hold d and release"),
+        ("lock lock x", "lock x -- COMMAND", "you hold lock and x"),
+        ("semaphore ls 1", "oarlock lock ls", "you hold"),
+        ("semaphore ./deploy.sh 1", "semaphore NAME 1 -- ./deploy.sh", "you hold"),
+        ("barrier enter ./deploy.sh --size 1", "PATH --size 1 -- ./deploy.sh", "entered"),
         ("lock who", "lock why NAME", "you hold who"),
         ("elect run e /bin/true", "elect run e -- /bin/true", "you are the leader"),
         ("elect run f host:80 --metadata m", "--metadata is not used", "you are the leader"),
