@@ -169,9 +169,17 @@ fn waiting_row(info: &PoolInfo, shard: &PoolShard) -> Option<[String; 2]> {
                 name_text(&withheld.instance)
             )
         }
+        Some(State::Unassigned(_)) | None if has_only_inactive_instances(info) => {
+            "all running instances are draining or cordoned; see `oarlock pool activate`".to_owned()
+        }
         Some(State::Unassigned(_)) | None => "not assigned yet".to_owned(),
     };
     Some([name_text(&shard.shard), why])
+}
+
+fn has_only_inactive_instances(info: &PoolInfo) -> bool {
+    let mut running = info.members.iter().filter(|member| member.session != 0).peekable();
+    running.peek().is_some() && running.all(|member| member.state() != PoolMemberState::Active)
 }
 
 fn shard_row(shard: &PoolShard) -> Option<[String; 6]> {
