@@ -91,6 +91,7 @@ pub use lock::{Busy, Claim, Hold, Lock, Locks, LossCause, Lost, RevocationReques
 pub use oarlock_proto::v1 as wire;
 pub use oarlock_tls::Tls;
 pub use session::{Session, SessionState};
+pub use shutdown::as_running_work;
 pub use txn::{TxnOutcome, compare, op};
 pub use types::{KeyRange, KeyValue, Scope, Token, all, between, key, prefix};
 pub use watch::{Watch, WatchEvent, WatchItem};

@@ -16,7 +16,7 @@ const LIMIT_DEFAULT: Duration = Duration::from_secs(25);
 const SHUTTING_DOWN: &str = "the client is shutting down, and begins no new work";
 
 tokio::task_local! {
-    /// Marks the program's function for a term, an item, a run or a shard.
+    /// Marks the program's work on a term, an item, a run or a shard.
     static RUNNING_WORK: ();
 }
 
@@ -33,7 +33,7 @@ impl Client {
     ///
     /// 1. Requests for locks, leads, items and runs fail with [`Error::is_shutdown`], also those that wait already.
     ///    The function of a [`lead`](Self::lead), a [`once`](Self::once), a queue's consumer or a pool's handler still
-    ///    gets locks, but tasks that it spawns do not.
+    ///    gets locks. Other tasks need [`as_running_work`] for that.
     /// 2. Registrations become `draining`, members [depart](crate::pool::MemberHandle::depart) from their pools, and
     ///    [`stopping`](Self::stopping) completes.
     /// 3. The client waits until the program has released those, and its shards. Reads and writes still succeed. It does
@@ -99,8 +99,12 @@ impl Error {
     }
 }
 
-/// Runs a function of the program for which a shutdown waits, so that it gets the locks that it needs to finish.
-pub(crate) fn as_running_work<F: Future>(work: F) -> impl Future<Output = F::Output> {
+/// Marks a future as running work, which still gets locks during a [shutdown](Client::shutdown_within).
+///
+/// The library marks the functions that it calls, but a spawned task inherits nothing from its parent. So wrap the tasks
+/// that work on a shard, an item or a term: `tokio::spawn(as_running_work(work))`. The mark alone does not make a shutdown
+/// wait: the shard, item or term does.
+pub fn as_running_work<F: Future>(work: F) -> impl Future<Output = F::Output> {
     RUNNING_WORK.scope((), work)
 }
 

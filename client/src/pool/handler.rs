@@ -17,7 +17,8 @@ use tokio::task::JoinHandle;
 /// that is still running for the shard is dropped at its next await.
 pub trait Handler: Send + Sync + 'static {
     /// The member owns the shard from now on. Start the work on it and return. Work that continues in the background
-    /// must call [`Owned::token`](super::Owned::token) before each of its actions.
+    /// must call [`Owned::token`](super::Owned::token) before each of its actions. Spawn it with [`as_running_work`], so
+    /// that it gets locks during a shutdown.
     fn assigned(&self, shard: Bytes, token: Token) -> impl Future<Output = ()> + Send;
 
     /// The member will own the shard soon: warm up. When this returns, the member is reported as ready.

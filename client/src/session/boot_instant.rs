@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Interval at which a waiting task reads the boot clock, because no timer fires when the machine resumes.
-const RESUME_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const RESUME_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Point in time on tokio's clock and on the boot clock. It is reached as soon as one of them reaches it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,14 +34,14 @@ impl BootInstant {
         self.instant().saturating_duration_since(Instant::now())
     }
 
-    /// Completes when at most `margin` is left.
-    pub(crate) async fn sleep_until_within(self, margin: Duration) {
+    /// Completes when at most `margin` is left. Reads the boot clock at least every `resume_check`.
+    pub(crate) async fn sleep_until_within(self, margin: Duration, resume_check: Duration) {
         loop {
             let left = self.time_left().saturating_sub(margin);
             if left.is_zero() {
                 return;
             }
-            sleep(left.min(RESUME_CHECK_INTERVAL)).await;
+            sleep(left.min(resume_check)).await;
         }
     }
 }

@@ -10,8 +10,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Sets the session's state to jeopardy whenever less than a third of its timeout is left, and notifies the receivers
-/// again when nothing is left. Returns when the session ends.
-pub(super) async fn watch(sender: Weak<watch::Sender<SessionValidity>>, timeout: Duration) {
+/// again when nothing is left. Returns when the session ends. It looks for a suspension every `resume_check`.
+pub(super) async fn watch(
+    sender: Weak<watch::Sender<SessionValidity>>,
+    timeout: Duration,
+    resume_check: Duration,
+) {
     let Some(mut changes) = sender.upgrade().map(|sender| sender.subscribe()) else { return };
     let jeopardy = timeout / JEOPARDY_DIVISOR;
     // True if the end of the current validity was announced.
@@ -25,7 +29,7 @@ pub(super) async fn watch(sender: Weak<watch::Sender<SessionValidity>>, timeout:
         let margin = if validity.state == SessionState::Healthy { jeopardy } else { Duration::ZERO };
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = validity.end.sleep_until_within(margin), if !is_announced => {
+            () = validity.end.sleep_until_within(margin, resume_check), if !is_announced => {
                 let Some(sender) = sender.upgrade() else { return };
                 sender.send_modify(|validity| {
                     // A confirmation may have arrived in the meantime.
@@ -54,7 +58,7 @@ mod tests {
         let begun = Instant::now();
         let (sender, mut states) = watch::channel(SessionValidity::new(BootInstant::now() + timeout, 0));
         let sender = Arc::new(sender);
-        let watching = tokio::spawn(watch(Arc::downgrade(&sender), timeout));
+        let watching = tokio::spawn(watch(Arc::downgrade(&sender), timeout, Duration::MAX));
         states.changed().await.expect("the sender lives");
         assert_eq!(states.borrow_and_update().state, SessionState::Jeopardy);
         assert!(begun.elapsed() >= timeout * 2 / 3, "too early: {:?}", begun.elapsed());

@@ -116,6 +116,7 @@ pub struct SessionBuilder {
     timeout: Duration,
     is_lease: bool,
     outlasts_pause: bool,
+    resume_check: Duration,
 }
 
 impl Client {
@@ -127,6 +128,7 @@ impl Client {
             timeout: Duration::from_secs(10),
             is_lease: false,
             outlasts_pause: self.inner.options.is_deadline_default,
+            resume_check: boot_instant::RESUME_CHECK_INTERVAL,
         }
     }
 }
@@ -144,6 +146,11 @@ impl SessionBuilder {
     pub fn lease(mut self) -> Self {
         self.is_lease = true;
         self
+    }
+
+    /// Saves most wake-ups of an idle session that holds nothing exclusive. Its next keep-alive notices a suspension.
+    pub(crate) fn without_resume_check(self) -> Self {
+        Self { resume_check: Duration::MAX, ..self }
     }
 
     /// Opens the session like [`open`](Self::open), but waits for as long as the cluster is unavailable.
@@ -190,6 +197,7 @@ impl SessionBuilder {
         let failovers = seen.failovers.clone();
         let state = validity.subscribe();
         let state_sender = Arc::downgrade(&validity);
+        tokio::spawn(expiry_warning::watch(state_sender.clone(), timeout, self.resume_check));
         let task =
             SessionTask::new(self.client, opened.session, opened.secret, timeout, seen, receiver, validity);
         let pause_left = task.pause_left.subscribe();

@@ -5,7 +5,6 @@
 
 use super::attaching::AttachingSession;
 use super::boot_instant::BootInstant;
-use super::expiry_warning;
 use super::keep_alives::KeepAlives;
 use super::pipeline::{PROBE_ID, Pipeline};
 use super::seen::SeenHistory;
@@ -113,7 +112,6 @@ impl SessionTask {
 
     /// Attaches the session to one member after another, and carries its operations, until it ends.
     async fn run(mut self) {
-        tokio::spawn(expiry_warning::watch(Arc::downgrade(&self.validity), self.timeout));
         let mut backoff = StreamBackoff::default();
         loop {
             let url = self.client.inner.endpoints.next_url_for_stream().await;
@@ -243,6 +241,8 @@ impl SessionTask {
         let mut is_leaving = false;
         let mut resend_at = Instant::now();
         let mut has_refused = false;
+        let mut silences = self.client.inner.endpoints.silent.announcements();
+        let mut is_suspected = false;
         loop {
             if let Err(end) = step {
                 return end;
@@ -263,6 +263,7 @@ impl SessionTask {
                 frame = stream.receive() => match frame {
                     Ok(frame) => {
                         probe.reset();
+                        is_suspected = false;
                         self.handle_frame(&stream, frame, &mut keep_alives, &mut ticks)
                     }
                     Err(broken) => Err(broken.into()),
@@ -279,9 +280,15 @@ impl SessionTask {
                     self.send(&stream, refused)
                 }
                 // Callers should not have to wait for a silent member until the session is in jeopardy.
-                () = probe.silence(), if !self.pipeline.is_empty() => {
+                () = probe.silence(), if is_suspected || !self.pipeline.is_empty() => {
                     self.client.inner.endpoints.silent.note_silence();
                     Err(StreamEnd::Disconnected)
+                }
+                // The member that a call has found silent may be this one, and may hold back the events of watches.
+                Ok(()) = silences.changed(), if !is_suspected && self.pipeline.is_empty() => {
+                    is_suspected = true;
+                    probe.reset();
+                    self.send_keep_alive(&stream, &mut keep_alives)
                 }
                 () = self.slow_member.left(), if !is_leaving => {
                     is_leaving = true;

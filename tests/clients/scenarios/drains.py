@@ -1,9 +1,12 @@
-"""An instance's own drain ends with its session."""
+"""An instance's own drain ends with its session, and waits for no silent member."""
 
 from suite.catalog import scenario
+from suite.drivers import RUST
 from suite.play import SHORT_SESSION, Play
+from suite.trace import expect
 
 from .lifecycle import FOR_EVER
+from .pools import SHARD, found_pool, join, until_members
 
 # Names of pools, and policies under which a pool remembers a member whose session has expired.
 REMEMBERING_POOLS = {"waiting": "--reassign-delay=1h", "delayed": "--lock-delay=3s", "sticky": "--sticky=true"}
@@ -28,3 +31,22 @@ async def instance_that_is_killed_while_it_drains_gets_shards_again(play: Play) 
         new.call("join_pool", pool, pool=f"/{pool}", instance="a")
     for pool in REMEMBERING_POOLS:
         await new.notice("started", f"{pool}/0")
+
+
+@scenario(drivers=(RUST,))
+async def handover_leaves_a_silent_member(play: Play) -> None:
+    """Rust gets the pool's events on the session's stream, which has a connection of its own."""
+    a = await play.actor("a")
+    b = await play.actor("b")
+    await found_pool(a)
+    await join(b)
+    await until_members(play, 2)
+    await a.put("/state", "any-value").returns()
+    await a.get("/state").returns()
+
+    a.network.silence_member_that_sent("any-value")
+    shutdown = a.call("shutdown")
+    stop = await a.notice("stop", SHARD)
+    expect(stop["at"] - shutdown.sent_at < 6e9, "the drain begins before the pings of HTTP/2 fail, which takes 8 s")
+    await a.finishes(SHARD)
+    await b.notice("started", SHARD)

@@ -170,12 +170,13 @@ async def running_work_gets_a_lock_during_shutdown(play: Play) -> None:
     a.call("lead", "term", name=ELECTION, lock="/ledger")
     a.call("work", "worker", queue=QUEUE, lock="/ledger")
     a.call("once", "run", name=play.job, slot="today", lock="/ledger")
-    works = ("term", "worker/mail", "run")
-    for hold in works:
+    await a.call("create_pool", name=POOL, slots=1).returns()
+    await join(a, lock="/ledger")
+    for hold in WORKS:
         await a.notice("started", hold)
 
     await a.call("shutdown").returns(finished=True)
-    for hold in works:
+    for hold in WORKS:
         await a.finishes(hold)
     await until_empty(play)
 

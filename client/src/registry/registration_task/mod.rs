@@ -41,7 +41,9 @@ impl SessionSource {
 
     async fn session(&self) -> Result<Session> {
         match self {
-            Self::Own { client, timeout } => client.session().timeout(*timeout).open().await,
+            Self::Own { client, timeout } => {
+                client.session().timeout(*timeout).without_resume_check().open().await
+            }
             Self::Given(session) => Ok(session.clone()),
         }
     }

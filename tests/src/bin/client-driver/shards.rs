@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use oarlock_client::pool::{Handler, Member, MemberHandle, Owned, Policy, ShardLoss, Shards};
-use oarlock_client::{Client, Token};
+use oarlock_client::{Client, Token, as_running_work};
 use serde_json::json;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -168,7 +168,7 @@ impl Handler for ScenarioShardHandler {
         tokio::spawn(async move {
             // A Rust program restarts the work on a shard by itself. The other libraries do that for it.
             loop {
-                let _ = plan.clone().work(name.clone(), run.clone()).await;
+                let _ = as_running_work(plan.clone().work(name.clone(), run.clone())).await;
                 if run.is_stopping() {
                     break;
                 }
