@@ -48,11 +48,6 @@ impl SilentMembers {
         });
     }
 
-    /// Returns a receiver that changes whenever a call finds a member silent.
-    pub(crate) fn announcements(&self) -> watch::Receiver<u64> {
-        self.ended_below.subscribe()
-    }
-
     /// Completes when the member behind the connection of this generation was found to be silent.
     pub(crate) async fn wait_for(&self, generation: u64) {
         let mut ended_below = self.ended_below.subscribe();

@@ -241,8 +241,6 @@ impl SessionTask {
         let mut is_leaving = false;
         let mut resend_at = Instant::now();
         let mut has_refused = false;
-        let mut silences = self.client.inner.endpoints.silent.announcements();
-        let mut is_suspected = false;
         loop {
             if let Err(end) = step {
                 return end;
@@ -263,7 +261,6 @@ impl SessionTask {
                 frame = stream.receive() => match frame {
                     Ok(frame) => {
                         probe.reset();
-                        is_suspected = false;
                         self.handle_frame(&stream, frame, &mut keep_alives, &mut ticks)
                     }
                     Err(broken) => Err(broken.into()),
@@ -280,15 +277,9 @@ impl SessionTask {
                     self.send(&stream, refused)
                 }
                 // Callers should not have to wait for a silent member until the session is in jeopardy.
-                () = probe.silence(), if is_suspected || !self.pipeline.is_empty() => {
+                () = probe.silence(), if !self.pipeline.is_empty() => {
                     self.client.inner.endpoints.silent.note_silence();
                     Err(StreamEnd::Disconnected)
-                }
-                // The member that a call has found silent may be this one, and may hold back the events of watches.
-                Ok(()) = silences.changed(), if !is_suspected && self.pipeline.is_empty() => {
-                    is_suspected = true;
-                    probe.reset();
-                    self.send_keep_alive(&stream, &mut keep_alives)
                 }
                 () = self.slow_member.left(), if !is_leaving => {
                     is_leaving = true;

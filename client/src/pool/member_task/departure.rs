@@ -57,6 +57,11 @@ impl MemberTask {
             let (pool, instance, session) = self.identity();
             let ask = async move { while_alive(&session, begin_drain(&session, pool, instance)).await };
             self.work.push(ask.map(CompletedRequest::Draining).boxed());
+
+            // The moves arrive on the session's stream, which leaves a silent member soon only if a response is due.
+            let (pool, _, session) = self.identity();
+            let probe = async move { session.query_pool(pool).await };
+            self.work.push(probe.map(|_| CompletedRequest::Nothing).boxed());
         }
 
         // A member whose session is lost has nothing to hand over, and must not join again.
