@@ -23,7 +23,17 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(HERE.parent / "cluster"))
 
 from members import TIMEOUT, SteadyCluster
-from wrapper_cases import END_IN_OUTAGE, EXPIRY_IN_OUTAGE, FOLLOWERS, ITEM_EVENTS, JOBS, SURROUNDINGS, SWITCHING_JOBS, WrapperCase, all_pairs
+from wrapper_cases import (
+    END_IN_OUTAGE,
+    EXPIRY_IN_OUTAGE,
+    FOLLOWERS,
+    ITEM_EVENTS,
+    JOBS,
+    SURROUNDINGS,
+    SWITCHING_JOBS,
+    WrapperCase,
+    all_pairs,
+)
 from wrapper_followers import check_follower
 from wrapper_items import check_item
 from wrapper_rules import WrapperCheck, reference_of

@@ -283,8 +283,8 @@ class WrapperCheck:
         if (case.command, case.event) == ("pool join", "SIGINT to the group"):
             # Its command has a group of its own, so this signal is the same as one to the wrapper.
             case = case._replace(event="SIGINT to the wrapper")
-        if (case.command, case.job, case.event) == ("pool join", "sudo", "Ctrl-C"):
-            # Only in the foreground does sudo take the terminal over, and keep Ctrl-C from the script.
+        if case.command in ["pool join", "queue run", RUNBOOK] and (case.job, case.event) == ("sudo", "Ctrl-C"):
+            # Only if the terminal is its input does sudo take it over, and keep Ctrl-C from the script.
             case = case._replace(job="plain")
 
         expected = self.reference(case)

@@ -432,6 +432,10 @@ async fn supervise_until(
     tokio::select! {
         biased;
         code = running.wait() => {
+            // The keeper has ended the command with its hold, while this program was suspended.
+            if matches!(code, Ok(code) if signal_of(code) == Some(Signal::SIGKILL)) && session.valid_for().is_zero() {
+                return Ok(CommandEnd::Lost(UNCONFIRMED.into()));
+            }
             let is_cut_off = running.report.is_some_and(|report| report.is_cut_off);
             let end = if is_cut_off { CommandEnd::CutOff } else { CommandEnd::Done };
             return code.map(end);
