@@ -8,7 +8,7 @@ from typing import Any
 from suite.actor import Actor
 from suite.catalog import Sharing, scenario
 from suite.clusters import ApiError, Cluster, DuringUpgrade, SingleMember, WithShortElections
-from suite.drivers import RUST
+from suite.drivers import FALLBACK_DRIVERS, RUST
 from suite.neighborhoods import TwoSites
 from suite.places import AtFollowingSite, BehindBalancer, Place
 from suite.play import Play
@@ -147,7 +147,7 @@ async def default_timeouts_outlast_the_pause_after_a_restore(play: Play) -> None
     await a.notice("started", "member/0")
 
 
-@scenario(DuringUpgrade, Sharing.OWN_CLUSTER, not_in={BehindBalancer: "a client must reach one particular member"})
+@scenario(DuringUpgrade, Sharing.OWN_CLUSTER, FALLBACK_DRIVERS, not_in={BehindBalancer: "a client must reach one given member"})
 async def member_of_the_previous_release_serves(play: Play) -> None:
     a = await play.actor("a")
     await a.lock("first").returns()

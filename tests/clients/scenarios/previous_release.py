@@ -7,7 +7,7 @@ import sys
 from members import Processes
 from suite.catalog import Sharing, scenario
 from suite.clusters import Cluster, DuringUpgrade
-from suite.drivers import PROGRAMS, prepare_previous_python
+from suite.drivers import FALLBACK_DRIVERS, LEVEL_6_DRIVERS, PROGRAMS, prepare_previous_python
 from suite.neighborhoods import PreviousRelease, PreviousReleaseWithNeighbor, PreviousReleaseWithPasswords
 from suite.places import Place
 from suite.play import Play
@@ -30,17 +30,17 @@ def restart_with_todays_program(cluster: Cluster) -> None:
     cluster.wait_for_release_level()
 
 
-@scenario(PreviousReleaseWithNeighbor)
+@scenario(PreviousReleaseWithNeighbor, drivers=FALLBACK_DRIVERS)
 async def every_feature_works(play: Play) -> None:
     await use_every_feature(play, await play.actor("a", discover=True))
 
 
-@scenario(PreviousReleaseWithPasswords)
+@scenario(PreviousReleaseWithPasswords, drivers=FALLBACK_DRIVERS)
 async def every_feature_works_with_a_password(play: Play) -> None:
     await use_every_feature(play, await play.actor("a", discover=True))
 
 
-@scenario(PreviousReleaseWithNeighbor, is_slow=True)
+@scenario(PreviousReleaseWithNeighbor, drivers=FALLBACK_DRIVERS, is_slow=True)
 async def other_cluster_is_followed_only_at_a_given_endpoint(play: Play) -> None:
     play.allowed_changes = {"replacement"}
     cluster = play.cluster_as(PreviousReleaseWithNeighbor)
@@ -59,7 +59,7 @@ async def other_cluster_is_followed_only_at_a_given_endpoint(play: Play) -> None
     await a.next("changes").fails("Rejected", code="COMPACTED")
 
 
-@scenario(PreviousRelease, Sharing.OWN_CLUSTER, is_slow=True, not_in=NEEDS_ONLY_MEMBER)
+@scenario(PreviousRelease, Sharing.OWN_CLUSTER, drivers=FALLBACK_DRIVERS, is_slow=True, not_in=NEEDS_ONLY_MEMBER)
 async def upgrade_and_restart_are_no_change_of_the_cluster(play: Play) -> None:
     a = await play.actor("a")
     await a.lock("first").returns()
@@ -72,17 +72,17 @@ async def upgrade_and_restart_are_no_change_of_the_cluster(play: Play) -> None:
         await a.check("first").returns()
 
 
-@scenario(PreviousReleaseWithNeighbor)
+@scenario(PreviousReleaseWithNeighbor, drivers=FALLBACK_DRIVERS)
 async def deployment_repeats_no_work(play: Play) -> None:
     await deploy_once(play, await play.actor("old"), await play.actor("new"))
 
 
-@scenario(DuringUpgrade)
+@scenario(DuringUpgrade, drivers=FALLBACK_DRIVERS)
 async def deployment_repeats_no_work_before_the_level_has_risen(play: Play) -> None:
     await deploy_once(play, await play.actor("old"), await play.actor("new"))
 
 
-@scenario(PreviousRelease, Sharing.OWN_CLUSTER, is_slow=True, not_in=NEEDS_ONLY_MEMBER)
+@scenario(PreviousRelease, Sharing.OWN_CLUSTER, drivers=FALLBACK_DRIVERS, is_slow=True, not_in=NEEDS_ONLY_MEMBER)
 async def work_that_began_before_the_upgrade_ends_after_it(play: Play) -> None:
     old = await play.actor("old")
     new = await play.actor("new")
@@ -102,6 +102,16 @@ async def work_that_began_before_the_upgrade_ends_after_it(play: Play) -> None:
     await new.call("shutdown").returns(finished=True)
     await until_empty(play)
     expect(begun_items([new]) == ["later"] and not new.printed("started", "run"), "neither the item nor the run begins again")
+
+
+@scenario(PreviousRelease, Sharing.OWN_CLUSTER, drivers=LEVEL_6_DRIVERS, not_in=NEEDS_ONLY_MEMBER)
+async def library_without_a_fallback_asks_for_the_upgrade(play: Play) -> None:
+    a = await play.actor("a")
+    for call in (a.put("/state", "1"), a.lock("first")):
+        error = await call.fails("Invalid")
+        expect("Upgrade all members" in error["message"], f"the message says what to do: {error['message']}")
+    await play.together("is upgraded", lambda: restart_with_todays_program(play.cluster))
+    await a.lock("second").returns()
 
 
 @scenario(requirement="previous-release")

@@ -1,8 +1,8 @@
-"""Forks and blocked event loops, which only Python has. The driver `gevent` plays scenarios of the other files."""
+"""Forks, which only Python has, and blocked event loops. The driver `gevent` plays scenarios of the other files."""
 
 from suite.actor import LOCK
 from suite.catalog import scenario
-from suite.drivers import ASYNCIO, PYTHON
+from suite.drivers import ASYNCIO, EVENT_LOOP_DRIVERS, PYTHON, TYPESCRIPT
 from suite.play import SHORT_SESSION, Play
 
 
@@ -29,7 +29,7 @@ async def blocked_event_loop_keeps_its_lock(play: Play) -> None:
     await a.put("/state", "still mine", guard="first").returns()
 
 
-@scenario(drivers=(ASYNCIO,), is_slow=True)
+@scenario(drivers=EVENT_LOOP_DRIVERS, is_slow=True)
 async def loss_during_a_blocked_event_loop_is_reported_afterwards(play: Play) -> None:
     a = await play.actor("a", session_timeout=SHORT_SESSION)
     b = await play.actor("b")
@@ -39,3 +39,18 @@ async def loss_during_a_blocked_event_loop_is_reported_afterwards(play: Play) ->
     await b.lock("second").returns()
     await block.returns()
     await a.loses("first", "unconfirmed")
+
+
+@scenario(drivers=(TYPESCRIPT,))
+async def check_after_a_blocked_event_loop_fails_before_any_timer(play: Play) -> None:
+    a = await play.actor("a", session_timeout=SHORT_SESSION)
+    b = await play.actor("b")
+    await a.lock("first", unchecked=True).returns()
+    # Both lines wait in the pipe, so the driver answers the check in the same turn of its loop.
+    await a.pause()
+    a.call("block", seconds=SHORT_SESSION + 1)
+    check = a.check("first")
+    a.resume()
+    await b.lock("second").returns()
+    await check.fails("NotHeld", cause="unconfirmed")
+    await a.put("/state", "late", guard="first").fails("Rejected", code="FENCED")

@@ -6,6 +6,7 @@ import json
 from suite.actor import Actor
 from suite.catalog import Sharing, scenario
 from suite.clusters import SingleMember
+from suite.drivers import MAIN_DRIVERS, RUST
 from suite.play import SHORT_SESSION, Play, encode
 from suite.trace import Json, eventually, expect
 
@@ -161,7 +162,7 @@ async def deregistered_or_replaced_instance_stays_away(play: Play) -> None:
 
 
 # Rust drops the watch of its record with the session, and so misses these changes.
-@scenario(drivers=("go", "python", "asyncio"), is_slow=True)
+@scenario(drivers=tuple(name for name in MAIN_DRIVERS if name != RUST), is_slow=True)
 async def operator_is_obeyed_after_an_absence(play: Play) -> None:
     a = await play.actor("a", session_timeout=STEADY_SESSION)
     await register(play, a, "drained", 81)

@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -22,8 +23,14 @@ GO = "go"
 PYTHON = "python"
 ASYNCIO = "asyncio"
 GEVENT = "gevent"
-# The drivers that play every scenario.
-MAIN_DRIVERS = (RUST, GO, PYTHON, ASYNCIO)
+TYPESCRIPT = "typescript"
+# The drivers whose libraries also work below release level 6.
+FALLBACK_DRIVERS = (RUST, GO, PYTHON, ASYNCIO)
+LEVEL_6_DRIVERS = (TYPESCRIPT,)
+# The drivers that play every scenario for today's members.
+MAIN_DRIVERS = (*FALLBACK_DRIVERS, *LEVEL_6_DRIVERS)
+# The drivers that have the call `block`.
+EVENT_LOOP_DRIVERS = (ASYNCIO, TYPESCRIPT)
 ALL_DRIVERS = (*MAIN_DRIVERS, GEVENT)
 
 
@@ -49,6 +56,8 @@ def prepare(name: str, programs: Path, checkout: Path, scratch: Path) -> Driver:
         return Driver(name, [str(programs / "client-driver")])
     if name == GO:
         return Driver(name, [str(build_go(sources / "go", scratch))])
+    if name == TYPESCRIPT:
+        return Driver(name, ["node", str(build_typescript(checkout, scratch))], monotonic_clock_offset())
     interpreter = INSTALLED / "python-gevent/bin/python" if name == GEVENT else Path(sys.executable)
     if not interpreter.exists():
         raise MissingRequirement("gevent", f"{interpreter} is missing; deploy/setup.sh --clients installs it")
@@ -80,3 +89,17 @@ def build_go(module: Path, scratch: Path) -> Path:
     command = [find_go(), "build", "-buildvcs=false", "-o", str(program), "."]
     subprocess.run(command, cwd=module, check=True)
     return program
+
+
+def build_typescript(checkout: Path, scratch: Path) -> Path:
+    if not shutil.which("npm"):
+        raise MissingRequirement("node", "Node.js with npm is not installed")
+    # `make lint` checks the types.
+    subprocess.run([checkout / "client/typescript/workspace.sh", scratch / TYPESCRIPT, "--noCheck"], check=True)
+    return scratch / TYPESCRIPT / "build/driver/main.js"
+
+
+def monotonic_clock_offset() -> dict[str, str]:
+    """Returns the variable with which a driver that can read only CLOCK_MONOTONIC computes CLOCK_BOOTTIME."""
+    readings = (-time.monotonic_ns() + time.clock_gettime_ns(time.CLOCK_BOOTTIME) for _ in range(10))
+    return {"BOOTTIME_OFFSET_NS": str(min(readings))}
