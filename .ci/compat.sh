@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Checks that the client libraries still offer what they offered in the previous release, which deploy/previous.sh names.
 #
-#   .ci/compat.sh [rust] [go] [python]   check these libraries; all by default
+#   .ci/compat.sh [rust] [go] [python] [typescript]   check these libraries; all by default
 #   .ci/compat.sh --self-test            remove a function from a copy of each client, and expect the check to name it
-#   .ci/compat.sh --keep FOLDER          store the APIs for Go and Python in FOLDER/api, for a new release
+#   .ci/compat.sh --keep FOLDER          store the APIs of all but Rust in FOLDER/api, for a new release
 #
 # The tools are cargo-semver-checks, apidiff and griffe, which this script installs. The old APIs for Go and Python are in
 # tests/kept. Those of the crates come from the history, because rustdoc's format changes with the compiler.
 # cargo-semver-checks does not compare the types of parameters or results; the kept examples cover some of those.
+# For TypeScript, each stored declaration must stay as it is; new ones may be added.
 # OARLOCK_COMPAT_TREE names another checkout to check or to store.
 set -euo pipefail
 shopt -s inherit_errexit
@@ -164,12 +165,26 @@ check_python() {
   "$griffe/bin/python" .ci/python_api.py compare "$scratch/old.json" "$scratch/new.json"
 }
 
+describe_typescript() { # file
+  "$tree/client/typescript/workspace.sh" "$scratch/typescript" --noCheck
+  (cd "$scratch/typescript" && node describe-api.js) | sort >"$1"
+  rm -rf "$scratch/typescript"
+}
+
+check_typescript() {
+  local kept=client/typescript/first-api.txt
+  # Until a release has the client, its first API is the measure.
+  if git cat-file -e "$commit:client/typescript" 2>/dev/null; then kept=$(kept_api typescript.txt); fi
+  describe_typescript "$scratch/new.txt"
+  if grep -vxF -f "$scratch/new.txt" "$kept"; then fail "these declarations are gone or have changed"; fi
+}
+
 check() { # languages...
   local language failed=()
   git cat-file -e "$commit^{commit}" 2>/dev/null || fail "this clone lacks the previous release, $commit: git fetch --unshallow"
 
   for language in "$@"; do
-    [[ $language =~ ^(rust|go|python)$ ]] || fail "usage: $0 [rust] [go] [python] | --self-test | --keep FOLDER"
+    [[ $language =~ ^(rust|go|python|typescript)$ ]] || fail "usage: $0 [LANGUAGE...] | --self-test | --keep FOLDER"
     # Inside a condition, bash would ignore `set -e`, and a tool that fails could pass.
     set +e
     (
@@ -189,13 +204,14 @@ keep() { # folder
   if [ -e "$1/api/go.zip" ] || [ -e "$1/api/python.json.gz" ]; then fail "$1 has its APIs, which are stored only once"; fi
   describe_go "$scratch/go.zip"
   describe_python "$scratch/python.json"
+  describe_typescript "$scratch/typescript.txt"
 
   python3 -m zipfile --extract "$scratch/go.zip" "$scratch/go"
   if grep -rlF -e "$tree/client/" -e "$(go env GOMODCACHE)" "$scratch"; then fail "these files contain paths of this machine"; fi
 
   gzip -9 --no-name "$scratch/python.json"
   mkdir -p "$1/api"
-  mv "$scratch/go.zip" "$scratch/python.json.gz" "$1/api/"
+  mv "$scratch/go.zip" "$scratch/python.json.gz" "$scratch/typescript.txt" "$1/api/"
 }
 
 # Edits a file of the copy, and expects the check to fail with a finding. A compiler's error does not count.
@@ -218,6 +234,7 @@ self_test() {
   expect_finding python client/python/src/oarlock/_client.py 's/def read_lock(/def _read_lock(/' 'Client.read_lock.*was removed'
   expect_finding python client/python/src/oarlock/aio/_key_calls.py 's/def cas(/def _cas(/' 'Client.cas.*was removed'
   expect_finding python client/python/src/oarlock/_readers.py 's/def instances(/def _instances(/' 'instances.*was removed'
+  expect_finding typescript client/typescript/src/client.ts 's/  readLock(/  removed(/' 'Client: readLock'
   expect_finding go client/go/oarlock/lock.go 's/) ReadLock(/) removed(/' 'ReadLock: removed'
   expect_finding rust client/src/cluster.rs 's/pub async fn close_session(/async fn close_session(/' '::close_session, previously'
 }
@@ -225,6 +242,6 @@ self_test() {
 case ${1:-} in
   --self-test) self_test ;;
   --keep) keep "${2:?--keep needs a folder}" ;;
-  "") check python go rust ;;
+  "") check python typescript go rust ;;
   *) check "$@" ;;
 esac

@@ -81,6 +81,9 @@ fi
 if [ "${1:-}" = --tests ] || [ "${1:-}" = --clients ]; then
   need "ls /usr/sbin/haproxy" haproxy # balances the connections of the client libraries
 fi
+if [[ ${1:-} =~ ^--(tests|clients|lint)$ ]]; then
+  need "command -v npm" npm # for the TypeScript client, which needs Node 20: Debian 13 has it
+fi
 if [ "${1:-}" = --tests ] || [ "${1:-}" = --conformance ]; then
   need "ls /usr/include/zookeeper/zookeeper.h && ls /usr/lib/*/libzookeeper_mt.so" libzookeeper-mt-dev # ZooKeeper's C client
   # The tests of Kerberos start a KDC in a temporary directory.
@@ -237,6 +240,9 @@ fi
 if [[ ${1:-} =~ ^--(tests|clients|lint|conformance|etcd-move)$ ]]; then
   # For the clients of etcd, ZooKeeper and Oarlock. A Go that is installed is used if it is new enough.
   (cd tests/conformance/go && GOTOOLCHAIN=local go list -m >/dev/null 2>&1) || newer go 1.26 bin/go
+fi
+if [[ ${1:-} =~ ^--(tests|clients|lint)$ ]] && command -v npm >/dev/null; then
+  client/typescript/workspace.sh
 fi
 crds="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/crds" # of the custom resources that the Helm chart creates
 download_crd() { # Go module, file in it

@@ -2,7 +2,7 @@
 # Packs the programs oarlock and oarlockd of the folder BIN into the folder OUT: deploy/packages/build.sh BIN OUT
 #
 # Writes two Debian packages, a tarball, a Dockerfile, a Helm chart, Kubernetes manifests, REQUIREMENTS and SHA256SUMS.
-# Compiles nothing. DEBFULLNAME and DEBEMAIL name the maintainer of the packages.
+# With npm, it adds the TypeScript client, and compiles nothing else. DEBFULLNAME and DEBEMAIL name the maintainer of the packages.
 set -euo pipefail
 [ $# -eq 2 ] || { echo "usage: $0 BIN OUT" >&2; exit 2; }
 for program in oarlock oarlockd; do
@@ -118,10 +118,16 @@ pack_tarball() {
     -czf "$new/$tarball.tar.gz" "$tarball"
 }
 
+pack_npm() {
+  client/typescript/workspace.sh "$work/typescript" --noCheck
+  (cd "$work/typescript" && npm pack --ignore-scripts --loglevel=error --pack-destination "$new" >/dev/null)
+}
+
 echo "packing Oarlock $version, which takes about a minute"
 collect_files
 pack_debian
 pack_tarball
+if command -v npm >/dev/null; then pack_npm; else echo "npm is missing, so the TypeScript client is left out"; fi
 fill $source/Dockerfile >"$new/Dockerfile"
 # Only the public CAs: the bundle in /etc may also have private ones of this machine.
 awk 1 /usr/share/ca-certificates/mozilla/*.crt >"$new/ca-certificates.crt"
@@ -129,7 +135,7 @@ $source/pack-kubernetes.sh "$version" "$new"
 (cd "$new" && find . -type f -printf '%P\n' | sort | xargs sha256sum >"$work/sums" && mv "$work/sums" SHA256SUMS)
 
 # Patterns such as oarlock*.deb must find one version only.
-rm -f "$out"/oarlock{,-server}_*.deb "$out"/oarlock-*-linux-*.tar.gz
+rm -f "$out"/oarlock{,-server}_*.deb "$out"/oarlock-*-linux-*.tar.gz "$out"/oarlock-client-*.tgz
 # Helm would install a template that an earlier version left.
 rm -rf "$out/helm/templates"
 cp -r "$new/." "$out/"

@@ -166,7 +166,7 @@ class Competition:
         holds = [hold for actor in self.actors for hold in actor.holds if hold.granted_at]
         print(f"{self.fault_count} faults; all clients made progress within {self.longest_recovery:.1f} s after each")
         for actor in self.actors:
-            print(f"{actor.name:8} {self.counts(actor, stored)}")
+            print(f"{actor.name:10} {self.counts(actor, stored)}")
         return [
             *check_tokens(holds),
             *check_exactly_once(self.additions, stored),

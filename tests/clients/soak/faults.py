@@ -13,6 +13,7 @@ from pathlib import Path
 from members import HOST, Member, loopback_url
 from suite.actor import Actor
 from suite.clusters import Cluster
+from suite.drivers import EVENT_LOOP_DRIVERS
 from suite.proxy import CHUNK_BYTES, Direction
 from suite.trace import expect
 
@@ -168,6 +169,14 @@ async def paused(actors: Sequence[Actor]) -> AsyncIterator[str]:
 
 
 @contextlib.asynccontextmanager
+async def blocked(actors: Sequence[Actor], seconds: float) -> AsyncIterator[str]:
+    calls = [actor.call("block", seconds=seconds) for actor in actors]
+    yield f"block the event loop of {names(actors)} during {seconds} s"
+    for call in calls:
+        await call.returns()
+
+
+@contextlib.asynccontextmanager
 async def cut_off(actors: Sequence[Actor], members: Sequence[Member], held: Direction) -> AsyncIterator[str]:
     """Holds traffic between clients and members back. With `Direction.NONE`, refuses their connections instead."""
     for actor in actors:
@@ -199,4 +208,8 @@ async def draw(chance: random.Random, cluster: ClusterWithFaults, peers: PeerNet
     held = chance.choice([Direction.NONE, Direction.REQUESTS, Direction.RESPONSES, Direction.BOTH])
     of_members = chance.choice([killed(members), frozen(members), peers.isolated(members), cut_off(actors, members, held)])
     of_clients = chance.choice([paused(some), cut_off(some, everywhere, held), slowed(some, chance.choice([0.4, 1.5]))])
+    # Each actor has the name of its driver.
+    looping = [actor for actor in some if actor.name in EVENT_LOOP_DRIVERS]
+    if looping and chance.random() < 0.5:
+        of_clients = blocked(looping, chance.choice([1, 2.5, 5]))
     return chance.choices([[of_members], [of_clients], [of_members, of_clients]], weights=[2, 1, 1])[0]
