@@ -35,7 +35,8 @@ for (const [name, operations] of Object.entries(WORKLOADS)) {
     const rates = operations.map(() => []);
     // The sides take turns, so that other load on the machine strikes both. Round 0 warms up.
     for (let round = 0; round <= rounds; round++) {
-      for (const [side, operation] of operations.entries()) rates[side].push(await rate(operation, callers, 1000 * seconds));
+      for (const [side, operation] of operations.entries())
+        rates[side].push(await rate(operation, callers, 1000 * seconds));
     }
     console.log(`| ${name} | ${callers} | ${rates.map((side) => summary(side.slice(1))).join(" | ")} |`);
   }

@@ -10,8 +10,11 @@ const print = (node) => printer.printNode(ts.EmitHint.Unspecified, node, node.ge
 
 for (const entry of entries) {
   for (const exported of checker.getExportsOfModule(checker.getSymbolAtLocation(program.getSourceFile(entry)))) {
-    const [declaration] = (exported.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(exported) : exported).declarations;
-    const parts = declaration.members ? [...(declaration.heritageClauses ?? []), ...declaration.members] : [declaration];
+    const [declaration] = (exported.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(exported) : exported)
+      .declarations;
+    const parts = declaration.members
+      ? [...(declaration.heritageClauses ?? []), ...declaration.members]
+      : [declaration];
     for (const part of parts) console.log(`${entry} ${exported.name}: ${print(part).trim()}`);
   }
 }

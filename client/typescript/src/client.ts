@@ -87,7 +87,9 @@ export class Client implements AsyncDisposable {
   /** Writes a key, and returns the revision of the write. */
   put(key: Data, value: Data, options: WriteOptions = {}): Promise<bigint> {
     return this.#request(options, async (transport) => {
-      return revisionOf(await writeWithOptions(transport, "Kv/Put", { key: encode(key), value: encode(value) }, options));
+      return revisionOf(
+        await writeWithOptions(transport, "Kv/Put", { key: encode(key), value: encode(value) }, options),
+      );
     });
   }
 
@@ -101,7 +103,9 @@ export class Client implements AsyncDisposable {
   /** Deletes all keys with a prefix, which must not be empty. Returns their number. */
   deletePrefix(prefix: Data, options: WriteOptions = {}): Promise<number> {
     return this.#request(options, async (transport) => {
-      return Number((await writeWithOptions(transport, "Kv/Delete", { range: rangeToDelete(prefix) }, options)).deleted ?? 0);
+      return Number(
+        (await writeWithOptions(transport, "Kv/Delete", { range: rangeToDelete(prefix) }, options)).deleted ?? 0,
+      );
     });
   }
 
@@ -219,7 +223,12 @@ export class Client implements AsyncDisposable {
    *
    * @param instance A name that stays the same after a restart.
    */
-  joinPool(pool: string, instance: string, work: (shard: Shard) => unknown, options: JoinOptions = {}): Promise<PoolMember> {
+  joinPool(
+    pool: string,
+    instance: string,
+    work: (shard: Shard) => unknown,
+    options: JoinOptions = {},
+  ): Promise<PoolMember> {
     return this.#run((runtime) => {
       checkFunction("work", work);
       return new Membership(runtime, pool, instance, work, options).open();
@@ -301,7 +310,10 @@ export class Client implements AsyncDisposable {
     return this.#run(({ transport }) => task(transport), signal);
   }
 
-  async *#stream<T>(options: SignalOptions, open: (transport: Transport, signal: AbortSignal) => AsyncGenerator<T, void>) {
+  async *#stream<T>(
+    options: SignalOptions,
+    open: (transport: Transport, signal: AbortSignal) => AsyncGenerator<T, void>,
+  ) {
     const { transport, closed } = this.#currentRuntime();
     const ender = newController();
     const unsubscribe = onAbort([closed, options.signal], (reason) => ender.abort(reason));

@@ -21,7 +21,8 @@ export function healthOf(runtime: Runtime): Health {
   if (session !== "none" && session !== "valid") problems.push(`the session is ${session}`);
   for (const view of runtime.views) {
     if (view.stopped.aborted) problems.push(`the view of ${view.name} has stopped: ${messageOf(view.stopped.reason)}`);
-    else if (view.ageMs() > OLDEST_VIEW_MS) problems.push(`the view of ${view.name} is ${Math.round(view.ageMs() / 1000)} s old`);
+    else if (view.ageMs() > OLDEST_VIEW_MS)
+      problems.push(`the view of ${view.name} is ${Math.round(view.ageMs() / 1000)} s old`);
   }
 
   const unreachable = runtime.transport.connector.whyUnreachable();

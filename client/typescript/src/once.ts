@@ -2,7 +2,15 @@
 
 import type { SignalOptions } from "./call-options.js";
 import { now } from "./clock.js";
-import { ExhaustedError, FencedError, invalidArgument, isTemporary, messageOf, NotHeldError, UnknownOutcomeError } from "./errors.js";
+import {
+  ExhaustedError,
+  FencedError,
+  invalidArgument,
+  isTemporary,
+  messageOf,
+  NotHeldError,
+  UnknownOutcomeError,
+} from "./errors.js";
 import { acquire } from "./locks/acquire.js";
 import { type HeldLock, lockSpec } from "./locks/lock.js";
 import type { Method, ResponseOf } from "./messages.js";
@@ -110,7 +118,8 @@ export class JobRun {
     } catch (error) {
       // Without this record, the run counts as crashed, and is repeated all the same.
       const request = { run, result: lock.stop.aborted ? "INTERRUPTED" : "FAILED" };
-      if (!lock.cause) await this.runtime.transport.repeatable("Jobs/End", request, { check: lock.checkGeneration }).catch(ignore);
+      if (!lock.cause)
+        await this.runtime.transport.repeatable("Jobs/End", request, { check: lock.checkGeneration }).catch(ignore);
       throw error;
     }
     await this.throughOutage(lock, "Jobs/End", { run, result: "DONE" });
@@ -125,7 +134,8 @@ export class JobRun {
         return await transport.repeatable(method, request, { check: lock.checkGeneration });
       } catch (error) {
         if (!isTemporary(error)) throw error;
-        if (now() >= deadline) throw new UnknownOutcomeError(`the run ${this.name} may not be recorded: ${messageOf(error)}`);
+        if (now() >= deadline)
+          throw new UnknownOutcomeError(`the run ${this.name} may not be recorded: ${messageOf(error)}`);
       }
       await sleep(retryPauseMs(), transport.closed);
     }

@@ -78,7 +78,8 @@ export class Runtime {
 
   /** Refuses a second object for one thing, which the cluster could not tell apart. Returns the function that frees it. */
   reserve(description: string): () => void {
-    if (this.reserved.has(description)) throw new InvalidError(`this client already has ${description}; close that first`);
+    if (this.reserved.has(description))
+      throw new InvalidError(`this client already has ${description}; close that first`);
     this.reserved.add(description);
     return () => this.reserved.delete(description);
   }
@@ -129,13 +130,18 @@ export class Runtime {
       this.log.warn("work is still running at the end of close, so the session is left to expire");
     } else if (session && !session.ended.aborted) {
       // An outage must not use up the whole time: soon after its validity, the session expires anyway.
-      const end = Math.min(deadline, now() + Math.min(session.validForMs() + FIRST_ATTEMPT_MS, this.settings.timeoutMs));
+      const end = Math.min(
+        deadline,
+        now() + Math.min(session.validForMs() + FIRST_ATTEMPT_MS, this.settings.timeoutMs),
+      );
       await settlesWithin(Promise.allSettled(this.cleanups), end - now());
       session.end("closed");
 
       const check = (generation: unknown) => generation === session.generation || this.closed.throwIfAborted();
       const call = { timeoutMs: Math.max(end - now(), FIRST_ATTEMPT_MS), check };
-      await this.transport.repeatable("Sessions/Close", { session: session.id, secret: session.secret }, call).catch(ignore);
+      await this.transport
+        .repeatable("Sessions/Close", { session: session.id, secret: session.secret }, call)
+        .catch(ignore);
     }
     this.abandon();
   }

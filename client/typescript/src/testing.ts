@@ -49,11 +49,15 @@ export interface TestCluster extends AsyncDisposable {
 
 const POLL_INTERVAL_MS = 20;
 /** The variables that belong to the cluster in `OARLOCK_ENDPOINTS`. */
-const CLUSTER_VARIABLE = /^OARLOCK_(CONTEXT|LINEAGE|CACERT|CERT(_KEY)?|INSECURE_\w+|USER|PASSWORD\w*|AUTH_JWT_TOKEN|TOKEN_FILE)$/;
+const CLUSTER_VARIABLE =
+  /^OARLOCK_(CONTEXT|LINEAGE|CACERT|CERT(_KEY)?|INSECURE_\w+|USER|PASSWORD\w*|AUTH_JWT_TOKEN|TOKEN_FILE)$/;
 const openEndpoints = new Set<string>();
 
 /** Starts `oarlock dev`, and waits until it serves. */
-export async function startCluster({ program = "oarlock", timeoutMs = 60_000 }: TestClusterOptions = {}): Promise<TestCluster> {
+export async function startCluster({
+  program = "oarlock",
+  timeoutMs = 60_000,
+}: TestClusterOptions = {}): Promise<TestCluster> {
   const { endpoint, stop } = await startMember(program, timeoutMs);
   openEndpoints.add(endpoint);
   redirectToNewest();
@@ -105,7 +109,8 @@ async function startMember(program: string, timeoutMs: number) {
 
   let output = "";
   let failure: Error | undefined;
-  for (const stream of [member.stdout, member.stderr]) stream.on("data", (chunk: Buffer) => (output += chunk.toString()));
+  for (const stream of [member.stdout, member.stderr])
+    stream.on("data", (chunk: Buffer) => (output += chunk.toString()));
   const ended = once(member, "close").then(
     ([code]) => (failure = new Error(`\`oarlock dev\` ended with exit code ${code}: ${output}`)),
     () => (failure = new InvalidError(`cannot start the program ${program}; install Oarlock, or add it to the PATH`)),
@@ -134,7 +139,11 @@ async function startMember(program: string, timeoutMs: number) {
   }
 }
 
-async function poll<T>(condition: () => T | Promise<T>, description: string, timeoutMs: number): Promise<NonNullable<T>> {
+async function poll<T>(
+  condition: () => T | Promise<T>,
+  description: string,
+  timeoutMs: number,
+): Promise<NonNullable<T>> {
   const deadline = now() + timeoutMs;
   for (;;) {
     const result = await condition();

@@ -81,7 +81,8 @@ export abstract class View implements LiveView {
     try {
       await this.follow();
     } catch (error) {
-      if (this.hasContent && !this.stopped.aborted) this.runtime.log.warn(`stopped following ${this.name}: ${messageOf(error)}`);
+      if (this.hasContent && !this.stopped.aborted)
+        this.runtime.log.warn(`stopped following ${this.name}: ${messageOf(error)}`);
       this.stopper.abort(error);
     }
     unsubscribe();

@@ -27,7 +27,11 @@ function takeStep(binding: ClusterBinding, { at = 0, failure, check, survey = []
   if (failure) return [binding.noteFailure(at * 1000), undefined];
   if (check) return [binding.check(identityOf(check)), undefined];
 
-  const answers = [...survey, ...discovered].map((name, index) => ({ name, identity: identityOf(name), isGiven: index < survey.length }));
+  const answers = [...survey, ...discovered].map((name, index) => ({
+    name,
+    identity: identityOf(name),
+    isGiven: index < survey.length,
+  }));
   const unchanged = binding.own ? "stay" : "bound";
   const choice = binding.choose(answers, at * 1000);
   return choice ? [choice.change ?? unchanged, choice.answer.name] : ["none", undefined];
@@ -37,9 +41,11 @@ function takeStep(binding: ClusterBinding, { at = 0, failure, check, survey = []
 const isOfOldMember = (name?: string) => name !== undefined && identityOf(name).clusterId === 0n;
 
 for (const { name, given, pinned, steps } of vectors.cases) {
-  if (steps.some(({ check, survey = [], discovered = [] }) => [check, ...survey, ...discovered].some(isOfOldMember))) continue;
+  if (steps.some(({ check, survey = [], discovered = [] }) => [check, ...survey, ...discovered].some(isOfOldMember)))
+    continue;
   test(name, () => {
     const binding = new ClusterBinding(given, pinned ?? undefined);
-    for (const step of steps) assert.deepEqual(takeStep(binding, step), [step.expect, step.member], JSON.stringify(step));
+    for (const step of steps)
+      assert.deepEqual(takeStep(binding, step), [step.expect, step.member], JSON.stringify(step));
   });
 }

@@ -40,7 +40,7 @@ export class KeptKey extends KeptRecord<string> implements EphemeralKey {
 
     // The first write replaces an earlier run of the program. Later ones never replace a successor.
     const then = [{ put: { key: this.key, value, owner: session.id } }];
-    for (let isWritten = false; !isWritten; ) {
+    for (let isWritten = false; !isWritten;) {
       const compare = this.writtenUnder ? [await this.unchangedIfOwn(session)] : [];
       isWritten = (await session.writeUntilDecided("Kv/Txn", { txn: { compare, then } })).result?.succeeded ?? false;
     }
@@ -51,15 +51,22 @@ export class KeptKey extends KeptRecord<string> implements EphemeralKey {
   protected async remove(session: Session): Promise<void> {
     const range = { key: this.key };
     for (const { id } of this.owners) {
-      await session.writeUntilDecided("Kv/Txn", { txn: { compare: [{ range, owner: id }], then: [{ delete: { range } }] } });
+      await session.writeUntilDecided("Kv/Txn", {
+        txn: { compare: [{ range, owner: id }], then: [{ delete: { range } }] },
+      });
     }
   }
 
   /** Returns the condition that the key stays as it is. Ends this object if the key is somebody else's. */
   private async unchangedIfOwn(session: Session): Promise<object> {
     const range = { key: this.key };
-    const { records: [current] = [] } = await this.runtime.transport.read("Kv/Range", { range }, { check: session.checkGeneration });
-    if (!current || this.owners.some(({ id }) => id === current.owner)) return { range, mod_revision: current?.mod_revision ?? 0 };
+    const { records: [current] = [] } = await this.runtime.transport.read(
+      "Kv/Range",
+      { range },
+      { check: session.checkGeneration },
+    );
+    if (!current || this.owners.some(({ id }) => id === current.owner))
+      return { range, mod_revision: current?.mod_revision ?? 0 };
     this.giveUp(new RejectedError(`somebody else has taken over ${this.description}`, "KEY_EXISTS"));
   }
 }

@@ -49,7 +49,8 @@ export async function readPrefix(transport: Transport, prefix: Data, options: Ra
     }
 
     const entries = records.flat().map(parseEntry);
-    if (!last || (last.more && entries.length !== options.limit)) throw new UnknownOutcomeError("a range has ended early");
+    if (!last || (last.more && entries.length !== options.limit))
+      throw new UnknownOutcomeError("a range has ended early");
     transport.noteSuccess(link, last);
     return { entries, revision: revisionOf(last) };
   });

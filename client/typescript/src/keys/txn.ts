@@ -52,7 +52,11 @@ export async function runTxn(transport: Transport, txn: Txn, options: WriteOptio
   const { when = [], then = [], otherwise = [], ...others } = txn;
   // A misspelled `when` would make the transaction unconditional.
   if (Object.keys(others).length > 0) throw invalidArgument("a transaction has only when, then and otherwise");
-  const body = { compare: when.map(encodeCondition), then: then.map(encodeOperation), otherwise: otherwise.map(encodeOperation) };
+  const body = {
+    compare: when.map(encodeCondition),
+    then: then.map(encodeOperation),
+    otherwise: otherwise.map(encodeOperation),
+  };
   const response = await writeWithOptions(transport, "Kv/Txn", { txn: body }, options);
 
   const { succeeded = false, results = [] } = response.result ?? {};
@@ -66,7 +70,9 @@ export function encodeOperation(operation: Operation): object {
   if ("delete" in operation) return { delete: { range: keyRange(operation.delete) } };
   if ("deletePrefix" in operation) return { delete: { range: rangeToDelete(operation.deletePrefix) } };
   if ("add" in operation) {
-    return { update: { key: encode(operation.add), add: integer("delta", operation.delta, -(2n ** 63n), 2n ** 63n - 1n) } };
+    return {
+      update: { key: encode(operation.add), add: integer("delta", operation.delta, -(2n ** 63n), 2n ** 63n - 1n) },
+    };
   }
   throw invalidArgument("an operation needs one of get, put, delete, deletePrefix and add");
 }
@@ -83,7 +89,8 @@ function encodeCondition(condition: Condition): object {
 
   if ("value" in condition) return { ...fields, value: encode(condition.value) };
   if ("version" in condition) return { ...fields, version: integer("version", condition.version) };
-  if ("createRevision" in condition) return { ...fields, create_revision: integer("createRevision", condition.createRevision) };
+  if ("createRevision" in condition)
+    return { ...fields, create_revision: integer("createRevision", condition.createRevision) };
   if ("modRevision" in condition) return { ...fields, mod_revision: integer("modRevision", condition.modRevision) };
   throw invalidArgument("a condition needs one of value, version, createRevision and modRevision");
 }

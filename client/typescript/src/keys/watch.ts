@@ -51,7 +51,10 @@ export async function* watchKeys(transport: Transport, prefix: Data, options: Wa
   const position = new WatchPosition(options.after === undefined ? 0n : BigInt(integer("after", options.after)) + 1n);
   const restart = () => {
     if (!position.nextRevision) return;
-    throw new CompactedError("the cluster was restored or replaced; read the keys again, and watch from there", "COMPACTED");
+    throw new CompactedError(
+      "the cluster was restored or replaced; read the keys again, and watch from there",
+      "COMPACTED",
+    );
   };
 
   const messages = follow(transport, "Watch/Watch", { signal, restart, request: () => position.request(target) });
@@ -67,7 +70,10 @@ export async function* watchKeys(transport: Transport, prefix: Data, options: Wa
 function byRevision(events: WatchEvent[]): Iterable<Change[]> {
   const revisions = new Map<bigint, Change[]>();
   for (const { kind, record, previous } of events) {
-    const change = Object.assign(parseEntry(record), { deleted: kind === "DELETE", previous: previous && parseEntry(previous) });
+    const change = Object.assign(parseEntry(record), {
+      deleted: kind === "DELETE",
+      previous: previous && parseEntry(previous),
+    });
     if (!revisions.has(change.modRevision)) revisions.set(change.modRevision, []);
     revisions.get(change.modRevision)!.push(change);
   }

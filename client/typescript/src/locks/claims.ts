@@ -94,7 +94,11 @@ export class ClaimTable {
       if (!claim.isWanted) throw new Error("the caller has given up");
     };
     try {
-      const { result } = await this.session.write("Locks/Acquire", { ...request, claim: claim.fields.claim }, { check: mayRepeat });
+      const { result } = await this.session.write(
+        "Locks/Acquire",
+        { ...request, claim: claim.fields.claim },
+        { check: mayRepeat },
+      );
       // A token and a ticket are the revisions at which the claim got its state, also in a repeated response.
       const token = toBigInt(result?.granted?.token);
       const revision = token || toBigInt(result?.queued?.ticket);
@@ -133,7 +137,8 @@ export class ClaimTable {
     const { id, secret, ended, runtime } = this.session;
     while (!ended.aborted) {
       try {
-        for await (const message of this.session.follow("Locks/FollowSession", { session: id, secret })) this.apply(message);
+        for await (const message of this.session.follow("Locks/FollowSession", { session: id, secret }))
+          this.apply(message);
       } catch (error) {
         if (ended.aborted) return;
         runtime.log.warn(`cannot follow the locks of session ${id}: ${messageOf(error)}`);

@@ -67,7 +67,9 @@ async function confirmTerm(runtime: Runtime, term: HeldLock): Promise<void> {
 
 export async function checkToken(transport: Transport, guard: Hold | Guard, options: CallOptions): Promise<boolean> {
   try {
-    return (await transport.read("Kv/CheckToken", { guard: encodeGuard(guard) }, toCall(options, guard))).current ?? false;
+    return (
+      (await transport.read("Kv/CheckToken", { guard: encodeGuard(guard) }, toCall(options, guard))).current ?? false
+    );
   } catch (error) {
     if (error instanceof FencedError) return false;
     throw error;
@@ -83,7 +85,11 @@ export async function readHolders(transport: Transport, name: string, options: C
   }
 }
 
-export async function readLeader(transport: Transport, name: string, options: CallOptions): Promise<Leader | undefined> {
+export async function readLeader(
+  transport: Transport,
+  name: string,
+  options: CallOptions,
+): Promise<Leader | undefined> {
   const [holder] = await readHolders(transport, name, options);
   return holder && { value: decodeText(holder.metadata), token: toBigInt(holder.state.holding.token) };
 }

@@ -80,7 +80,10 @@ export function semaphoreSpec(name: string, options: SemaphoreOptions): LockSpec
   return lockSpec(name, options, { kind: { kind: "SEMAPHORE", capacity }, mode: { mode: "WEIGHT", weight } });
 }
 
-export function electionSpec(name: string, { value = "", priority = 0, preempt, lockDelayMs }: CampaignOptions): LockSpec {
+export function electionSpec(
+  name: string,
+  { value = "", priority = 0, preempt, lockDelayMs }: CampaignOptions,
+): LockSpec {
   const { request } = lockSpec(name, { metadata: value, lockDelayMs }, { kind: { kind: "ELECTION" } });
   const rank = { priority: Number(integer("priority", priority, 0n, UINT32_MAX)), preempt };
   return { name, kind: "election", request: { ...request, ...rank }, preempts: preempt };
@@ -113,7 +116,10 @@ export class HeldLock extends SessionHold implements Lock {
     this.check();
     const request = { held: { ...this.#claim.fields, token: this.guard.token.toString() }, metadata: encode(value) };
     try {
-      const written = this.#claim.session.write("Locks/Proclaim", request, { ...toCall(options), outlastsPause: false });
+      const written = this.#claim.session.write("Locks/Proclaim", request, {
+        ...toCall(options),
+        outlastsPause: false,
+      });
       await keepProcessAlive(abortable(written, options.signal));
     } catch (error) {
       if (!hasReason(error, "NOT_HELD") && !hasCode(error, SESSION_NOT_FOUND)) throw error;

@@ -100,7 +100,11 @@ export class Membership implements PoolMember {
       let pauseMs = retryPauseMs();
       try {
         const session = await abortable(runtime.session(), this.stopped);
-        await session.writeUntilDecided("Pools/Join", { ...this.identity(session), address: options.address, zone: options.zone });
+        await session.writeUntilDecided("Pools/Join", {
+          ...this.identity(session),
+          address: options.address,
+          zone: options.zone,
+        });
         this.session = session;
         this.start();
         await withAnySignal([session.ended, this.unfollower.signal], (signal) => this.follow(session, signal));
@@ -192,7 +196,8 @@ export class Membership implements PoolMember {
       const timeoutMs = Math.min(this.drainDeadline - now(), runtime.settings.timeoutMs);
       const call = { timeoutMs, signal: this.stopped, outlastsPause: false };
       if ((await session.write("Departures/Depart", this.identity(session), call)).finished) return;
-      if (await this.changed.until(ownsNothing, Math.min(this.drainDeadline - now(), ERROR_PAUSE_MS), this.stopped)) return;
+      if (await this.changed.until(ownsNothing, Math.min(this.drainDeadline - now(), ERROR_PAUSE_MS), this.stopped))
+        return;
     }
   }
 }

@@ -85,7 +85,11 @@ export class ShardRunner {
 
   private async work(session: Session): Promise<void> {
     const stopper = new AbortController();
-    const hold = new SessionHold(session, { kind: "shard", name: this.name, token: this.epoch, pool: this.member.pool }, stopper.signal);
+    const hold = new SessionHold(
+      session,
+      { kind: "shard", name: this.name, token: this.epoch, pool: this.member.pool },
+      stopper.signal,
+    );
     await this.runJob("the work on", { stopper, hold }, () => this.member.work(hold));
 
     const isStillNeeded = !hold.stop.aborted;
@@ -94,7 +98,11 @@ export class ShardRunner {
   }
 
   /** Returns true if the program's function has not thrown. */
-  private async runJob(description: string, job: NonNullable<ShardRunner["job"]>, call: () => unknown): Promise<boolean> {
+  private async runJob(
+    description: string,
+    job: NonNullable<ShardRunner["job"]>,
+    call: () => unknown,
+  ): Promise<boolean> {
     const { runtime, stopped, changed } = this.member;
     const unsubscribe = onAbort([stopped], (reason) => job.stopper.abort(reason));
     this.job = job;
@@ -104,7 +112,8 @@ export class ShardRunner {
     } catch (error) {
       // After `stop`, an error is just the way in which the function has noticed it.
       const isExpected = (job.hold?.stop ?? job.stopper.signal).aborted;
-      if (!isExpected) runtime.log.warn(`${description} shard ${this.name} of ${this.member.pool} has failed: ${messageOf(error)}`);
+      if (!isExpected)
+        runtime.log.warn(`${description} shard ${this.name} of ${this.member.pool} has failed: ${messageOf(error)}`);
       return false;
     } finally {
       unsubscribe();

@@ -42,7 +42,11 @@ export class ClaimedItem extends SessionHold implements QueueItem {
 
   /** @param mark The value of the claim's key, which no other claim has. */
   constructor(session: Session, path: string, mark: string, fields: ItemFields) {
-    super(session, { kind: "key", name: decodeText(fields.claim_key), token: toBigInt(fields.token) }, session.runtime.stopping);
+    super(
+      session,
+      { kind: "key", name: decodeText(fields.claim_key), token: toBigInt(fields.token) },
+      session.runtime.stopping,
+    );
     this.id = fields.id;
     this.payload = decode(fields.payload);
     this.attempt = fields.attempt;
@@ -66,7 +70,9 @@ export class ClaimedItem extends SessionHold implements QueueItem {
   /** Ends the claim as `FinishItemRequest.how` says. To give up in an outage would have the work done twice. */
   async finish(how: object): Promise<void> {
     // If the program repeats a call, it gets the first outcome instead of a `FencedError`.
-    const key = createHash("sha256").update(JSON.stringify([this.#mark, how])).digest();
+    const key = createHash("sha256")
+      .update(JSON.stringify([this.#mark, how]))
+      .digest();
     try {
       await this.#session.writeUntilDecided("Queues/Finish", { ...this.#claim, ...how }, key);
     } catch (error) {

@@ -41,7 +41,12 @@ export function openQueue(path: string, run: CallRunner): Queue {
     put: (payload, options = {}) =>
       run(async ({ transport }) => {
         const priority = Number(integer("priority", options.priority ?? 100, 0n, 255n));
-        const request = { path, payload: encode(payload), priority, delay_ms: encodeDuration("delayMs", options.delayMs) };
+        const request = {
+          path,
+          payload: encode(payload),
+          priority,
+          delay_ms: encodeDuration("delayMs", options.delayMs),
+        };
         return (await writeWithOptions(transport, "Queues/Put", request, options)).id ?? "";
       }, options.signal),
 

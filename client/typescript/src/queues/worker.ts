@@ -64,7 +64,9 @@ export class QueueWorker {
 
     const request = { path: this.path, wait_ms: LONGEST_POLL_MS };
     while (!isReady) {
-      isReady = (await this.runtime.transport.repeatable("Queues/Wait", request, { signal, pollMs: LONGEST_POLL_MS })).ready ?? false;
+      isReady =
+        (await this.runtime.transport.repeatable("Queues/Wait", request, { signal, pollMs: LONGEST_POLL_MS })).ready ??
+        false;
     }
   }
 
@@ -74,7 +76,9 @@ export class QueueWorker {
     const request = { path: this.path, session: session.id, mark, attempts: this.attempts };
     const key = randomUUID();
     const abandon = () =>
-      session.insist(`return an item of ${this.path}`, () => session.writeUntilDecided("Queues/Claim", { ...request, abandon: true }, key));
+      session.insist(`return an item of ${this.path}`, () =>
+        session.writeUntilDecided("Queues/Claim", { ...request, abandon: true }, key),
+      );
 
     let response;
     try {

@@ -46,7 +46,9 @@ export function isUsable({ health = "passing" }: InstanceOptions): boolean {
 
 export function servicePrefix(service: string): string {
   if (NAME.test(service)) return `/oarlock/services/${service}/`;
-  throw invalidArgument(`service is "${service}"; it must have 1 to 63 of a-z, 0-9 and hyphens, with no hyphen at either end`);
+  throw invalidArgument(
+    `service is "${service}"; it must have 1 to 63 of a-z, 0-9 and hyphens, with no hyphen at either end`,
+  );
 }
 
 /** Returns the record of an instance, which the server checks. */
@@ -74,7 +76,10 @@ export function parseInstance(entry: Entry, prefix: string): Instance | undefine
     [port, weight].every(Number.isInteger);
   if (!isValid) return undefined;
 
-  const instance = { name, address, port, ports, zone, weight, tags, metadata, health, healthReason } as Omit<Instance, "authority">;
+  const instance = { name, address, port, ports, zone, weight, tags, metadata, health, healthReason } as Omit<
+    Instance,
+    "authority"
+  >;
   const host = instance.address.includes(":") ? `[${instance.address}]` : instance.address;
   return { ...instance, authority: `${host}:${instance.port}` };
 }

@@ -53,7 +53,9 @@ export class KeptInstance extends KeptRecord<InstanceOptions> implements Registr
     const hasNews = isAwaited || answered?.sequence !== sent.sequence || answered.session !== session;
 
     this.session = session;
-    const response = hasNews ? await session.writeUntilDecided("Registry/Register", request) : await this.poll(session, request, interrupted);
+    const response = hasNews
+      ? await session.writeUntilDecided("Registry/Register", request)
+      : await this.poll(session, request, interrupted);
     this.answered = { ...response, sequence: sent.sequence, session };
 
     if (response.status === "DEREGISTERED") {
@@ -62,7 +64,9 @@ export class KeptInstance extends KeptRecord<InstanceOptions> implements Registr
       // The program hears of it, so the instance must not return later.
       this.giveUp(new RejectedError(`another process has taken over ${this.description}`, "KEY_EXISTS"));
     } else if (response.status === "REPLACED" && answered?.status !== "REPLACED") {
-      this.runtime.log.warn(`another process has registered ${this.description}; this one returns when the name is free`);
+      this.runtime.log.warn(
+        `another process has registered ${this.description}; this one returns when the name is free`,
+      );
     }
   }
 

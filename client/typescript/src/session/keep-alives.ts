@@ -35,7 +35,9 @@ export class KeepAlives {
       await sleep(due - now(), ended);
       if (now() - due > timeoutMs / 6) {
         const seconds = ((now() - due) / 1000).toFixed(1);
-        runtime.log.warn(`a keep-alive starts ${seconds} s late: the event loop was blocked, or the process was paused`);
+        runtime.log.warn(
+          `a keep-alive starts ${seconds} s late: the event loop was blocked, or the process was paused`,
+        );
       }
     }
     this.ownLink?.connection.destroy();
@@ -62,7 +64,8 @@ export class KeepAlives {
 
     const limitMs = Math.max(timeoutMs / 10, Math.min(timeoutMs / 6, FIRST_ATTEMPT_MS));
     if (await this.answered.until(() => isOver || this.confirmedAt >= startedAt, limitMs, ended)) return;
-    for (const link of silent) this.leave(link, new UnknownOutcomeError(`${link.connection.endpoint} did not answer a keep-alive`));
+    for (const link of silent)
+      this.leave(link, new UnknownOutcomeError(`${link.connection.endpoint} did not answer a keep-alive`));
   }
 
   private async onNewLink(send: (link: Link) => Promise<boolean>): Promise<void> {
@@ -83,7 +86,9 @@ export class KeepAlives {
     const sentAt = now();
     try {
       session.checkGeneration(link.generation);
-      const response = await new Attempt(link, token, session.timeoutMs).send("Sessions/KeepAlive", { session: session.id });
+      const response = await new Attempt(link, token, session.timeoutMs).send("Sessions/KeepAlive", {
+        session: session.id,
+      });
       if (link === this.connector.current) transport.noteSuccess(link, response);
       session.checkCluster(response);
       session.extendValidity(sentAt + Number(response.valid_for_ms ?? 0));

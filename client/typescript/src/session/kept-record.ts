@@ -47,7 +47,9 @@ export abstract class KeptRecord<T> {
       return this;
     } catch (error) {
       this.end(error);
-      throw !this.session && error instanceof UnknownOutcomeError ? this.runtime.transport.connector.timeoutError() : error;
+      throw !this.session && error instanceof UnknownOutcomeError
+        ? this.runtime.transport.connector.timeoutError()
+        : error;
     }
   }
 
@@ -103,7 +105,8 @@ export abstract class KeptRecord<T> {
     for (const { written } of this.waiters.splice(0)) written.reject(this.ended.reason);
 
     const { session } = this;
-    if (session && !this.runtime.closed.aborted) await session.insist(`remove ${this.description}`, () => this.remove(session));
+    if (session && !this.runtime.closed.aborted)
+      await session.insist(`remove ${this.description}`, () => this.remove(session));
   }
 
   private async step(session: Session): Promise<void> {

@@ -59,7 +59,9 @@ export class Session {
     if (left > 0) return left;
     if (this.wasValid) {
       this.wasValid = false;
-      this.runtime.log.warn(`the cluster has not confirmed session ${this.id} in time; its locks and shards count as lost`);
+      this.runtime.log.warn(
+        `the cluster has not confirmed session ${this.id} in time; its locks and shards count as lost`,
+      );
       this.loseHolds("unconfirmed");
     }
     return 0;
@@ -125,7 +127,11 @@ export class Session {
    * Repeats a write until it succeeds, fails for good, or the session ends. All copies have one idempotency key, so none
    * can take effect afterwards.
    */
-  async writeUntilDecided<M extends Method>(method: M, request: object, key: Data = randomUUID()): Promise<ResponseOf<M>> {
+  async writeUntilDecided<M extends Method>(
+    method: M,
+    request: object,
+    key: Data = randomUUID(),
+  ): Promise<ResponseOf<M>> {
     for (;;) {
       try {
         return await this.write(method, request, { key });
@@ -145,14 +151,19 @@ export class Session {
         return;
       } catch (error) {
         this.checkError(error);
-        if (!this.ended.aborted) this.runtime.log.warn(`cannot ${description}, and will try again: ${messageOf(error)}`);
+        if (!this.ended.aborted)
+          this.runtime.log.warn(`cannot ${description}, and will try again: ${messageOf(error)}`);
       }
       await sleep(ERROR_PAUSE_MS, this.ended);
     }
   }
 
   /** Yields the messages of a stream that names this session, and whose first message has the whole state. */
-  async *follow<M extends Method>(method: M, request: object, signal: AbortSignal = this.ended): AsyncGenerator<ResponseOf<M>, void> {
+  async *follow<M extends Method>(
+    method: M,
+    request: object,
+    signal: AbortSignal = this.ended,
+  ): AsyncGenerator<ResponseOf<M>, void> {
     const settings = { signal, check: this.checkGeneration, request: () => request };
     try {
       for await (const message of follow(this.runtime.transport, method, settings)) {

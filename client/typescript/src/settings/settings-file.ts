@@ -28,11 +28,18 @@ export function clusterInFile(path: string, endpoints?: string[], context?: stri
   } catch (error) {
     // The parser's own message quotes the line.
     const notToml = 'this is not TOML; write each setting once, as NAME = "TEXT"';
-    throw new InvalidError(`${path}: ${error instanceof TomlError ? `line ${error.line}: ${notToml}` : messageOf(error)}`);
+    throw new InvalidError(
+      `${path}: ${error instanceof TomlError ? `line ${error.line}: ${notToml}` : messageOf(error)}`,
+    );
   }
 }
 
-function chooseContext(file: Table, folder: string, endpoints?: string[], context?: string): ClusterOptions | undefined {
+function chooseContext(
+  file: Table,
+  folder: string,
+  endpoints?: string[],
+  context?: string,
+): ClusterOptions | undefined {
   const { contexts: sections = {}, context: defaultName = "", ...outside } = file;
   if (!isTable(sections) || !Object.values(sections).every(isTable) || typeof defaultName !== "string") {
     throw new InvalidError('begin each context with a line [contexts.NAME], and name the default as context = "NAME"');
@@ -42,7 +49,9 @@ function chooseContext(file: Table, folder: string, endpoints?: string[], contex
     throw new InvalidError("with a default context, the settings outside of [contexts.NAME] would never be used");
   }
 
-  const contexts = new Map(Object.entries(sections).map(([name, table]) => [name, parseCluster(table as Table, folder)]));
+  const contexts = new Map(
+    Object.entries(sections).map(([name, table]) => [name, parseCluster(table as Table, folder)]),
+  );
   const choices = contexts.size > 0 ? `choose one of: ${[...contexts.keys()].join(", ")}` : "add a [contexts.NAME]";
   const name = context || variable("CONTEXT")?.trim() || defaultName;
   const chosen = name ? contexts.get(name) : unnamed;
@@ -109,7 +118,9 @@ function checkValue(value: unknown, name: string): void {
   } else if (name === "context") {
     throw new InvalidError("context must come before the first [contexts.NAME]");
   } else if (![...PATHS, ...TEXTS].includes(name)) {
-    throw new InvalidError(`unknown setting "${name}"; the settings are ${["endpoints", ...PATHS, ...TEXTS, INSECURE].join(", ")}`);
+    throw new InvalidError(
+      `unknown setting "${name}"; the settings are ${["endpoints", ...PATHS, ...TEXTS, INSECURE].join(", ")}`,
+    );
   } else if (typeof value !== "string") {
     throw new InvalidError(`${name} must be a string in quotes`);
   }

@@ -94,7 +94,8 @@ function checkTypes(options: ClientOptions): void {
   }
   for (const [name, value] of Object.entries(options)) {
     const types = OPTION_TYPES[name as keyof ClientOptions] as string[] | undefined;
-    if (!types) throw new InvalidError(`unknown option ${name}; the options are ${Object.keys(OPTION_TYPES).join(", ")}`);
+    if (!types)
+      throw new InvalidError(`unknown option ${name}; the options are ${Object.keys(OPTION_TYPES).join(", ")}`);
     if (value !== undefined && !types.includes(typeof value)) {
       throw new InvalidError(`the option ${name} must be of the type ${types.join(" or ")}, not ${typeof value}`);
     }
@@ -133,7 +134,9 @@ function chooseCluster(options: ClientOptions, log: Log): ClusterOptions {
     return given;
   }
   // A password in a variable also counts for the file's user.
-  const file = listed.user ? merge({ password: variables.password, passwordFile: variables.passwordFile }, listed) : listed;
+  const file = listed.user
+    ? merge({ password: variables.password, passwordFile: variables.passwordFile }, listed)
+    : listed;
   return { ...merge(given, file), endpoints: listed.endpoints };
 }
 

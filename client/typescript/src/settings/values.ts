@@ -17,7 +17,9 @@ export function parseEndpoint(text: string, defaultScheme: string): Endpoint {
   const port = Number(digits ?? defaultPort);
   const endpoint = `${scheme ?? defaultScheme}://${host}:${port}`;
   if (!host || port === 0 || !URL.canParse(endpoint)) {
-    throw new InvalidError(`endpoint "${text}" is not an address such as 10.0.0.1:2379, [::1]:2379 or https://host:2379`);
+    throw new InvalidError(
+      `endpoint "${text}" is not an address such as 10.0.0.1:2379, [::1]:2379 or https://host:2379`,
+    );
   }
   return endpoint;
 }
@@ -29,7 +31,8 @@ export function isSecure(endpoint: Endpoint): boolean {
 export function splitEndpoints(endpoints: string | readonly string[]): string[] {
   const text = [endpoints].flat().join(" ");
   // This comes before the split: a password may contain a comma, and a later error would show its first part.
-  if (text.includes("@")) throw new InvalidError("an endpoint cannot contain a login; use the options user and password");
+  if (text.includes("@"))
+    throw new InvalidError("an endpoint cannot contain a login; use the options user and password");
   return text.split(/[\s,]+/).filter(Boolean);
 }
 

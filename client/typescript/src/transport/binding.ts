@@ -140,13 +140,15 @@ export class ClusterBinding {
     const winners = answers.filter((answer) => this.support(answer, answers) === most);
     if (!winners.every((a) => winners.every((b) => mayBeSameCluster(a.identity, b.identity)))) return undefined;
 
-    const rank = ({ identity }: A) => 4 * Number(identity.timeline) + (identity.lineage ? 2 : 0) + Number(identity.hasLeader);
+    const rank = ({ identity }: A) =>
+      4 * Number(identity.timeline) + (identity.lineage ? 2 : 0) + Number(identity.hasLeader);
     return winners.toSorted((a, b) => rank(b) - rank(a))[0];
   }
 
   /** Returns the number of given endpoints that agree with an answer, or 0 if the client may not move to it. */
   private support(answer: Answer, answers: Answer[]): number {
-    const counts = ({ isGiven, identity }: Answer) => isGiven && identity.lineage === (this.pinnedLineage ?? identity.lineage);
+    const counts = ({ isGiven, identity }: Answer) =>
+      isGiven && identity.lineage === (this.pinnedLineage ?? identity.lineage);
     if (!counts(answer)) return 0;
     return answers.filter((other) => counts(other) && mayBeSameCluster(answer.identity, other.identity)).length;
   }

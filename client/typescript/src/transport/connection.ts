@@ -146,7 +146,8 @@ export class Connection {
 
     this.openRequests++;
     const exchange = new Exchange(stream);
-    const unsubscribe = signal && onAbort([signal, this.retired.signal], () => exchange.cancel("the wait was cut short"));
+    const unsubscribe =
+      signal && onAbort([signal, this.retired.signal], () => exchange.cancel("the wait was cut short"));
     stream.once("close", () => {
       unsubscribe?.();
       if (--this.openRequests === 0 && this.retired.signal.aborted) this.destroy();

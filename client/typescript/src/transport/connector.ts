@@ -177,7 +177,9 @@ export class Connector {
     if (!chosen) throw this.wrongCluster(this.whyUndecided(answers, listing));
     if (!answers.every(({ identity }) => mayBeSameCluster(identity, chosen.identity))) {
       const used = chosen.connection.endpoint;
-      this.settings.log.warn(`the endpoints belong to different clusters, and the client uses that of ${used}: ${listing}`);
+      this.settings.log.warn(
+        `the endpoints belong to different clusters, and the client uses that of ${used}: ${listing}`,
+      );
     }
     return chosen;
   }
@@ -238,7 +240,9 @@ export class Connector {
       this.generationChanged.notify();
     }
 
-    this.settings.log.warn(`the client follows a ${kind} of its cluster, so writes may be lost: ${describeCandidate(candidate)}`);
+    this.settings.log.warn(
+      `the client follows a ${kind} of its cluster, so writes may be lost: ${describeCandidate(candidate)}`,
+    );
     queueMicrotask(() => this.settings.onClusterChange?.({ kind, endpoint, lineage }));
   }
 
@@ -252,7 +256,9 @@ export class Connector {
     } else if (!candidate.isGiven) {
       advice = "Correct the members' --advertise-client-urls, or set the option discover to false";
     }
-    return this.wrongCluster(`${describeCandidate(candidate)}, but the client's cluster has ${describeIdentity(own)}. ${advice}`);
+    return this.wrongCluster(
+      `${describeCandidate(candidate)}, but the client's cluster has ${describeIdentity(own)}. ${advice}`,
+    );
   }
 
   private whyUndecided(answers: Candidate[], listing: string): string {

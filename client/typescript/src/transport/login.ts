@@ -52,7 +52,8 @@ export class Login {
     if (!this.renewal) {
       this.renewAt = Infinity;
       this.renewal = this.replaceToken(refusal);
-      const holdBack = (error: unknown) => (this.settings.user && !isTemporary(error) ? sleep(REFUSED_FOR_MS) : undefined);
+      const holdBack = (error: unknown) =>
+        this.settings.user && !isTemporary(error) ? sleep(REFUSED_FOR_MS) : undefined;
       void this.renewal.catch(holdBack).then(() => (this.renewal = undefined));
     }
     await this.renewal;
@@ -81,7 +82,10 @@ export class Login {
 
   private async sendPassword(): Promise<void> {
     const { user, password, passwordFile } = this.settings;
-    const response = await this.logIn({ name: user, password: passwordFile ? readSecret(passwordFile, "password file") : password });
+    const response = await this.logIn({
+      name: user,
+      password: passwordFile ? readSecret(passwordFile, "password file") : password,
+    });
 
     // The token is empty while authentication is off.
     this.current = parseToken(response.token || PENDING);

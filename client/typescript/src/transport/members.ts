@@ -42,7 +42,8 @@ export class Members {
 
   /** Returns true if another site may take over at a given endpoint, while the member in use goes on serving. */
   mayMissFailover(): boolean {
-    const isElsewhere = (other: Endpoint) => !this.sites.has(other) || this.sites.get(other) !== this.sites.get(this.current);
+    const isElsewhere = (other: Endpoint) =>
+      !this.sites.has(other) || this.sites.get(other) !== this.sites.get(this.current);
     return this.hasSeveralSites && this.given.some((other) => other !== this.current && isElsewhere(other));
   }
 

@@ -66,7 +66,10 @@ function errorOfResponse(endpoint: Endpoint, httpStatus: number, status: Status)
   if (status.details) return errorOfStatus(status);
   if (httpStatus < 400 || [404, 405, 415].includes(httpStatus)) {
     const advice = "Upgrade all members, or check that the endpoint is a member's client port";
-    return new NotProposedError(`this client needs Oarlock 0.6 or later, and ${endpoint} lacks its calls. ${advice}`, NO_API);
+    return new NotProposedError(
+      `this client needs Oarlock 0.6 or later, and ${endpoint} lacks its calls. ${advice}`,
+      NO_API,
+    );
   }
   if (httpStatus === 413) return new InvalidError(`${endpoint} refuses the request as too large`, "TOO_LARGE");
   if (status.code !== undefined) return errorOfStatus(status);

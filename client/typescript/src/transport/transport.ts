@@ -36,7 +36,9 @@ export class Transport {
 
   constructor(readonly settings: Settings) {
     this.connector = new Connector(settings, this.closed);
-    this.login = new Login(settings, (request) => this.repeatable("Auth/Login", request, { isAnonymous: true, extraMs: FIRST_ATTEMPT_MS }));
+    this.login = new Login(settings, (request) =>
+      this.repeatable("Auth/Login", request, { isAnonymous: true, extraMs: FIRST_ATTEMPT_MS }),
+    );
   }
 
   close(): void {
@@ -48,7 +50,9 @@ export class Transport {
     try {
       return await new Call(this, call).run(send);
     } catch (error) {
-      throw error instanceof UnknownOutcomeError ? new NotProposedError(error.message, error.code || "UNAVAILABLE") : error;
+      throw error instanceof UnknownOutcomeError
+        ? new NotProposedError(error.message, error.code || "UNAVAILABLE")
+        : error;
     }
   }
 
@@ -72,7 +76,10 @@ export class Transport {
     };
     const call = new Call(this, { ...settings, check });
     const retainMs = Math.max(SHORTEST_RETENTION_MS, 2 * this.settings.timeoutMs, 2 * (settings.timeoutMs ?? 0));
-    const idempotency = { key: encode(settings.key ?? randomUUID()), retain_ms: Math.ceil(Math.min(retainMs, LONGEST_RETENTION_MS)) };
+    const idempotency = {
+      key: encode(settings.key ?? randomUUID()),
+      retain_ms: Math.ceil(Math.min(retainMs, LONGEST_RETENTION_MS)),
+    };
 
     const sendCopy = async (attempt: Attempt) => {
       const { generation } = attempt.link;

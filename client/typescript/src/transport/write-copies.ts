@@ -31,7 +31,8 @@ export class WriteCopies {
 
   /** Throws if a copy must not be sent, because that cluster cannot know the outcome of an earlier one. */
   checkGeneration(generation: Generation): void {
-    if (this.doubt !== undefined && generation !== this.generation) throw new Error("the cluster was restored or replaced");
+    if (this.doubt !== undefined && generation !== this.generation)
+      throw new Error("the cluster was restored or replaced");
   }
 
   async send<T>(copy: Promise<T>): Promise<T> {

@@ -44,7 +44,10 @@ export function keyCalls(client: oarlock.Client): Calls {
     async cas(r, signal) {
       const key = toData(r.key);
       if (r.expected === null) return { succeeded: await client.cas(key, 0n, toData(r.value), options(r, signal)) };
-      return client.txn({ when: [{ key, value: toData(r.expected) }], then: puts([[r.key, r.value]]) }, options(r, signal));
+      return client.txn(
+        { when: [{ key, value: toData(r.expected) }], then: puts([[r.key, r.value]]) },
+        options(r, signal),
+      );
     },
     txn(r, signal) {
       const when = r.when.map(([key, value]) => ({ key: toData(key), value: toData(value) }));
@@ -57,7 +60,12 @@ export function keyCalls(client: oarlock.Client): Calls {
 export function lockCalls(client: oarlock.Client): Calls {
   const acquiring = (method: "lock" | "readLock" | "writeLock" | "semaphore" | "campaign") => {
     return async (r: Request, signal?: AbortSignal) => {
-      const lock = await client[method](r.name, { ...r, signal, waitMs: toMs(r.wait), lockDelayMs: toMs(r.lock_delay) });
+      const lock = await client[method](r.name, {
+        ...r,
+        signal,
+        waitMs: toMs(r.wait),
+        lockDelayMs: toMs(r.lock_delay),
+      });
       keep(r, lock);
       // The notices follow the answer with the token.
       setImmediate(() => monitor(r.as, lock, r));
@@ -94,7 +102,12 @@ export function viewCalls(client: oarlock.Client): Calls {
     },
     async resolve(r, signal) {
       const resolver = await client.resolve(r.service, { signal });
-      keep(r, () => ({ instances: resolver.instances().map(({ authority }) => authority).sort() }));
+      keep(r, () => ({
+        instances: resolver
+          .instances()
+          .map(({ authority }) => authority)
+          .sort(),
+      }));
     },
     async routes(r, signal) {
       const routes = await client.routes(r.pool, { signal });
@@ -112,7 +125,9 @@ export function workCalls(client: oarlock.Client): Calls {
   return {
     create_pool: (r, signal) => client.createPool(r.name, { slots: r.slots, signal }),
     async join_pool(r, signal) {
-      const prepare = r.prepare ? (shard: string) => print({ notice: "prepared", hold: `${r.as}/${shard}` }) : undefined;
+      const prepare = r.prepare
+        ? (shard: string) => print({ notice: "prepared", hold: `${r.as}/${shard}` })
+        : undefined;
       const onShard = (shard: oarlock.Shard) => workOn(r, `${r.as}/${shard.name}`, shard).catch(() => undefined);
       keep(r, await client.joinPool(r.pool, r.instance, onShard, { prepare, signal }));
     },

@@ -20,7 +20,8 @@ function reportValid(name: string, hold: Hold): void {
 
 export function monitor(name: string, hold: Hold, { unchecked }: Request): void {
   const timer = unchecked ? undefined : setInterval(() => reportValid(name, hold), CHECK_INTERVAL_MS);
-  const when = (signal: AbortSignal, report: () => void) => (signal.aborted ? report() : signal.addEventListener("abort", report));
+  const when = (signal: AbortSignal, report: () => void) =>
+    signal.aborted ? report() : signal.addEventListener("abort", report);
   when(hold.stop, () => hold.cause ?? print({ notice: "stop", hold: name }));
   when(hold.signal, () => {
     if (hold.cause === "released") clearInterval(timer);

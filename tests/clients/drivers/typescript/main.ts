@@ -28,7 +28,14 @@ function connect(r: Request): void {
     onClusterChange: ({ kind }) => print({ notice: "cluster_changed", kind }),
   });
   client = created;
-  Object.assign(calls, clientCalls(created), keyCalls(created), lockCalls(created), viewCalls(created), workCalls(created));
+  Object.assign(
+    calls,
+    clientCalls(created),
+    keyCalls(created),
+    lockCalls(created),
+    viewCalls(created),
+    workCalls(created),
+  );
 }
 
 function clientCalls(client: Client): Calls {

@@ -106,14 +106,21 @@ export function parseRequest(line: string): Request {
 }
 
 export function print(fields: object, at = bootTimeNs()): void {
-  const line = JSON.stringify({ ...fields, at }, (_key, value: unknown) => (typeof value === "bigint" ? { bigint: `${value}` } : value));
+  const line = JSON.stringify({ ...fields, at }, (_key, value: unknown) =>
+    typeof value === "bigint" ? { bigint: `${value}` } : value,
+  );
   process.stdout.write(line.replace(/\{"bigint":"(-?\d+)"\}/g, "$1") + "\n");
 }
 
 export function describeError(error: unknown) {
   const [kind = "Driver"] = Object.entries(ERROR_KINDS).find(([, type]) => error instanceof type) ?? [];
   const { message, stack, code, cause } = error as oarlock.NotHeldError;
-  return { error: kind, message: kind === "Driver" ? stack : message, code: error instanceof oarlock.TakenError ? "TAKEN" : code, cause };
+  return {
+    error: kind,
+    message: kind === "Driver" ? stack : message,
+    code: error instanceof oarlock.TakenError ? "TAKEN" : code,
+    cause,
+  };
 }
 
 export function toData(text: string): oarlock.Data {
