@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from from_etcd.json_client import JsonClient, RequestFailed
-from from_etcd.sample_data import ROOT, enable_auth
+from from_etcd.sample_data import APP, ROOT, enable_auth
 from from_etcd.servers import Cluster, Etcd, Oarlock, ServerError, etcd_programs, is_running, restore_member
-from members import HOST, reserve_port
+from members import HOST, reserve_port, wait_until
 from servers import Ensemble
 
 from slips.clients import KeyClient, SideWriter, StoreClient, ZnodeClient
@@ -156,11 +156,15 @@ class EtcdProcedure(Procedure):
         JsonClient(self._source_cluster).call("auth/user/delete", name=GUEST["name"])
 
     def check_rights(self) -> None:
-        users = JsonClient(self._target_cluster).call("auth/user/list")["users"]
+        root = JsonClient(self._target_cluster)
+        users = wait_until(lambda: root.call("auth/user/list"), "the target's users", retry_on=(RequestFailed,))["users"]
         assert GUEST["name"] not in users, "a removed user is back"
 
+        # A member that is down would fail the write, too.
+        app = JsonClient(self._target_cluster, APP)
+        app.member_index = root.member_index
         with contextlib.suppress(RequestFailed):
-            JsonClient(self._target_cluster, "app:secret").put(b"/secret")
+            app.put(b"/secret")
             raise AssertionError("the user app can write outside of its prefix")
 
 
