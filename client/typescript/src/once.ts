@@ -122,6 +122,8 @@ export class JobRun {
         await this.runtime.transport.repeatable("Jobs/End", request, { check: lock.checkGeneration }).catch(ignore);
       throw error;
     }
+    // After a close, the work may have returned only because it was told to.
+    this.runtime.closed.throwIfAborted();
     await this.throughOutage(lock, "Jobs/End", { run, result: "DONE" });
     return true;
   }

@@ -49,6 +49,8 @@ export class KeptKey extends KeptRecord<string> implements EphemeralKey {
   }
 
   protected async remove(session: Session): Promise<void> {
+    // A first write that was refused has written nothing.
+    if (!this.writtenUnder) return;
     const range = { key: this.key };
     for (const { id } of this.owners) {
       await session.writeUntilDecided("Kv/Txn", {

@@ -102,6 +102,8 @@ export class QueueWorker {
     const ending = await runtime.runWork(async () => {
       try {
         await this.work(item);
+        // After a close, the work may have returned only because it was told to.
+        runtime.closed.throwIfAborted();
         if (!item.isFinished) await item.complete();
       } catch (error) {
         // Deployments must not set an item aside.
