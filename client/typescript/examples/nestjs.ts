@@ -5,7 +5,7 @@ import "reflect-metadata";
 import { Injectable, Logger, Module, type OnApplicationShutdown } from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";
 import { Cron, CronExpression, ScheduleModule } from "@nestjs/schedule";
-import { Client } from "oarlock-client";
+import { Client, ClosedError } from "oarlock-client";
 
 const PERIOD_MS = 1000;
 
@@ -28,7 +28,12 @@ class Reports {
   async write(): Promise<void> {
     // The slot is the scheduled time. Each replica's timer fires a little earlier or later, so the time is rounded.
     const slot = new Date(Math.round(Date.now() / PERIOD_MS) * PERIOD_MS).toISOString();
-    await this.oarlock.once("report", slot, (run) => this.oarlock.add(`/app/reports/${slot}`, 1, { guard: run }));
+    try {
+      await this.oarlock.once("report", slot, (run) => this.oarlock.add(`/app/reports/${slot}`, 1, { guard: run }));
+    } catch (error) {
+      // A replica that shuts down leaves the run to the others.
+      if (!(error instanceof ClosedError)) throw error;
+    }
   }
 }
 

@@ -63,14 +63,15 @@ function parseObject<T extends object>(endpoint: Endpoint, text: string): T {
 }
 
 function errorOfResponse(endpoint: Endpoint, httpStatus: number, status: Status): OarlockError {
-  if (status.details) return errorOfStatus(status);
-  if (httpStatus < 400 || [404, 405, 415].includes(httpStatus)) {
+  const { details } = status;
+  if (details ? details.code === NO_API : httpStatus < 400 || [404, 405, 415].includes(httpStatus)) {
     const advice = "Upgrade all members, or check that the endpoint is a member's client port";
     return new NotProposedError(
       `this client needs Oarlock 0.6 or later, and ${endpoint} lacks its calls. ${advice}`,
       NO_API,
     );
   }
+  if (details) return fromDetails(details);
   if (httpStatus === 413) return new InvalidError(`${endpoint} refuses the request as too large`, "TOO_LARGE");
   if (status.code !== undefined) return errorOfStatus(status);
 
