@@ -6,7 +6,12 @@ const entries = ["dist/index.d.ts", "dist/testing.d.ts"];
 const program = ts.createProgram(entries, { module: ts.ModuleKind.NodeNext, types: [] });
 const checker = program.getTypeChecker();
 const printer = ts.createPrinter({ removeComments: true });
-const print = (node) => printer.printNode(ts.EmitHint.Unspecified, node, node.getSourceFile()).replace(/\s+/g, " ");
+
+function print(node) {
+  const text = printer.printNode(ts.EmitHint.Unspecified, node, node.getSourceFile()).replace(/\s+/g, " ");
+  // Callers cannot tell how a function destructures its parameter.
+  return text.replace(/\(\{[^{}]*\}(\??):/, "(options$1:");
+}
 
 for (const entry of entries) {
   for (const exported of checker.getExportsOfModule(checker.getSymbolAtLocation(program.getSourceFile(entry)))) {
