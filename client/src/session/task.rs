@@ -5,7 +5,6 @@
 
 use super::attaching::AttachingSession;
 use super::boot_instant::BootInstant;
-use super::expiry_warning;
 use super::keep_alives::KeepAlives;
 use super::pipeline::{PROBE_ID, Pipeline};
 use super::seen::SeenHistory;
@@ -113,7 +112,6 @@ impl SessionTask {
 
     /// Attaches the session to one member after another, and carries its operations, until it ends.
     async fn run(mut self) {
-        tokio::spawn(expiry_warning::watch(Arc::downgrade(&self.validity), self.timeout));
         let mut backoff = StreamBackoff::default();
         loop {
             let url = self.client.inner.endpoints.next_url_for_stream().await;
