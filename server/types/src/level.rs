@@ -129,6 +129,8 @@ pub enum Gate {
     ValuesStoredOnce,
     /// Recoveries and failovers that end the logins of the lost history.
     LostLogins,
+    /// Alarms of checked exports, which end with a restore.
+    ExportAlarms,
     /// Members that keep their clients only while they are current.
     CurrentMembers,
     /// Links to large values that have the hash of their record.
@@ -176,7 +178,7 @@ impl Gate {
             | Self::SessionOrigin
             | Self::ValuesStoredOnce => ReleaseLevel(5),
             Self::LostLogins | Self::HashedLinks | Self::CurrentMembers => ReleaseLevel(6),
-            Self::Departures | Self::ComposedCalls => ReleaseLevel(6),
+            Self::Departures | Self::ComposedCalls | Self::ExportAlarms => ReleaseLevel(6),
         }
     }
 
@@ -215,6 +217,7 @@ impl Gate {
             Self::SessionOrigin => "the address of a ZooKeeper client",
             Self::ValuesStoredOnce => "a large value that is stored once",
             Self::HashedLinks => "a large value that is replaced without being read",
+            Self::ExportAlarms => "the end of an export's alarm in a restore",
             Self::LostLogins => "the end of logins from a lost history",
             Self::CurrentMembers => "a member that sends its clients away while it is behind",
             Self::Departures => "a departure from a pool",

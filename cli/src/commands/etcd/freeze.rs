@@ -25,8 +25,6 @@ use tonic::Code;
 
 /// The highest 12 bits in the number of a [`SwitchAlarm`], the next 20 for its cluster, and 16 each for the rest.
 const SWITCH_MARK: u64 = 0x0a7;
-/// The highest 12 bits in the number of the alarm for a checked export.
-const EXPORT_MARK: u64 = 0x0a8;
 const CLUSTER_MASK: u64 = 0xf_ffff;
 
 const EXPORT_ELSEWHERE: &str = "Oarlock stays frozen: an export has passed `verify --way-back`, and would lack later writes.\n\
@@ -99,7 +97,7 @@ impl ApiCluster {
         frozen: OarlockPosition,
     ) -> Result<(), CommandError> {
         // The file gets the number first, so that an interrupted run leaves no alarm without its mark.
-        let number = mark.alarm().unwrap_or_else(|| EXPORT_MARK << 52 | u64::from(rand::random::<u32>()));
+        let number = mark.alarm().unwrap_or_else(|| Alarm::of_export(rand::random()).node.get());
         mark.write(MarkContent { alarm: number, has_passed: false })?;
         self.set_alarm(number, AlarmType::Nospace, AlarmAction::Activate).await?;
 
@@ -115,7 +113,7 @@ impl ApiCluster {
 
     /// Withdraws the marks of all checked exports, and disarms their alarms. Only `force` goes on without a mark.
     pub(super) async fn give_up_exports(&self, force: bool) -> Result<(), CommandError> {
-        for number in self.alarms().await?.into_iter().filter(|number| number >> 52 == EXPORT_MARK) {
+        for number in self.alarms().await?.into_iter().filter(|number| Alarm::is_of_export(*number)) {
             match VerifiedMark::in_working_directory(number) {
                 Some(mark) => mark.withdraw()?,
                 None if force => {}
@@ -153,7 +151,7 @@ impl ApiCluster {
 
 /// Returns true if `freeze`, `switch` or `verify --way-back` has raised the alarm with this number.
 pub(super) fn is_of_move(number: u64) -> bool {
-    number == Alarm::FREEZE.node.get() || matches!(number >> 52, SWITCH_MARK | EXPORT_MARK)
+    number == Alarm::FREEZE.node.get() || number >> 52 == SWITCH_MARK || Alarm::is_of_export(number)
 }
 
 /// Connects to those endpoints that belong to the operator's cluster of Oarlock.
@@ -219,7 +217,7 @@ pub(super) async fn report_thawed(common: &CommonArgs, cluster: &ApiCluster) -> 
 
 /// Says where an alarm comes from, and what ends it.
 fn describe(number: u64) -> String {
-    if number == Alarm::FREEZE.node.get() || number >> 52 == EXPORT_MARK {
+    if number == Alarm::FREEZE.node.get() || Alarm::is_of_export(number) {
         "`oarlock etcd freeze` has done that, and its --undo ends it".into()
     } else if number >> 52 == SWITCH_MARK {
         "a switch has done that. Run `oarlock etcd cancel` with that switch's cluster of Oarlock. If that cluster is \

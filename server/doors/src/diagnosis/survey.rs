@@ -68,7 +68,8 @@ impl MemberSurvey {
                 .conditions
                 .alarms
                 .iter()
-                .filter(|alarm| alarm.kind == kind && **alarm != Alarm::FREEZE);
+                .filter(|alarm| alarm.kind == kind && **alarm != Alarm::FREEZE)
+                .filter(|alarm| !Alarm::is_of_export(alarm.node.get()));
             raised.map(|alarm| alarm.node.get()).collect()
         };
         let mut facts = ClusterFacts {

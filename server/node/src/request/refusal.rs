@@ -153,7 +153,7 @@ fn quota_text(mib: u64) -> String {
 }
 
 fn describe_alarm(alarm: Alarm) -> String {
-    if alarm == Alarm::FREEZE {
+    if alarm == Alarm::FREEZE || Alarm::is_of_export(alarm.node.get()) {
         return "the cluster is frozen for a move to etcd or ZooKeeper; `oarlock doctor` says how to end that"
             .to_owned();
     }

@@ -62,6 +62,13 @@ pub(crate) fn clear_alarms_of(overlay: &mut EntryOverlay<'_>, node: MemberId) {
     }
 }
 
+/// Deletes the alarms of all checked exports.
+pub(crate) fn clear_export_alarms(overlay: &mut EntryOverlay<'_>) {
+    for alarm in all(overlay).alarms.into_iter().filter(|alarm| Alarm::is_of_export(alarm.node.get())) {
+        overlay.delete(keys::alarm(alarm.node, alarm.kind as u8));
+    }
+}
+
 /// Stores or deletes the announced release.
 pub(crate) fn set_downgrade(
     overlay: &mut EntryOverlay<'_>,

@@ -243,3 +243,16 @@ fn the_alarm_stops_what_follows_it_in_the_same_entry_and_a_restore_ends_both_fre
     state.apply(vec![alarm(false), expiry]);
     assert_eq!(listed_leases(&state.view), []);
 }
+
+#[test]
+fn a_restore_ends_the_alarm_of_an_export() {
+    let mut state = MovedState::import(&generate(1, 9), 9, 0);
+    state.step(seal(0, 9)).expect("it is equal");
+    state.step(EtcdMoveOp::Open { attempt: 0 }).expect("it is sealed");
+    let alarms = [Alarm::FREEZE, Alarm::of_export(7)];
+    state.apply(alarms.map(|alarm| Command::SetAlarm { alarm, raised: true }).into());
+
+    let left_after = |kind| crate::cluster::conditions::all(&state.clone().refound(kind).view).alarms;
+    assert_eq!(left_after(RecoveryKind::Force), alarms);
+    assert_eq!(left_after(RecoveryKind::Restore), []);
+}

@@ -109,6 +109,9 @@ pub(super) fn refound(
     if plan.kind == RecoveryKind::Restore && counters.level.allows(Gate::Freeze) {
         // A backup is restored to serve, even if it was saved during a move.
         conditions::clear_alarms_of(&mut overlay, Alarm::FREEZE.node);
+        if counters.level.allows(Gate::ExportAlarms) {
+            conditions::clear_export_alarms(&mut overlay);
+        }
         etcd_move::open(&mut overlay);
     }
 

@@ -70,6 +70,18 @@ impl Alarm {
     /// The alarm with which `oarlock etcd freeze` stops all changes. Its number is no member's. With zero, etcd's
     /// clients would take it for a request about all alarms.
     pub const FREEZE: Self = Self { node: MemberId(1_000), kind: AlarmKind::Corrupt };
+    /// The upper half in the number of an export's alarm. It is so long that no member's random id begins with it.
+    const EXPORT_MARK: u64 = 0x0a80_0000;
+
+    /// Returns the further alarm which says that a checked export relies on the freeze.
+    pub const fn of_export(number: u32) -> Self {
+        Self { node: MemberId(Self::EXPORT_MARK << 32 | number as u64), kind: AlarmKind::NoSpace }
+    }
+
+    /// Returns true if an alarm with this number is [that of an export](Self::of_export), and so reports no fault.
+    pub const fn is_of_export(number: u64) -> bool {
+        number >> 32 == Self::EXPORT_MARK
+    }
 }
 
 /// Kind of an alarm.
