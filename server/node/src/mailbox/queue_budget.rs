@@ -179,13 +179,18 @@ impl QueueBudget {
             if is_crowded && !had.plus(added).fits(self.share()) && !self.is_modest(who.client, added) {
                 return Err(had);
             }
-            if let Some(part) = self.tenants.of(who) {
-                part.load = had.plus(added);
-            }
+        }
+        self.add_counted(who, added);
+        Ok(())
+    }
+
+    /// Adds requests without regard to the tenant's share. Tenants must be counted, as they are after a refusal.
+    pub fn add_counted(&mut self, who: Tenant<'_>, added: QueueLoad) {
+        if let Some(part) = self.tenants.of(who) {
+            part.load = part.load.plus(added);
         }
         self.count_client(who.client, added);
-        self.held = after;
-        Ok(())
+        self.held = self.held.plus(added);
     }
 
     /// Returns true if a connection may go beyond its tenant's share. A sixteenth always stays for other tenants.

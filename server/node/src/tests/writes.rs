@@ -179,6 +179,22 @@ fn what_a_neighbour_has_too_much_waits_aside_unless_members_are_far() {
 }
 
 #[test]
+fn a_small_write_overtakes_the_large_ones_of_its_own_tenant() {
+    let mut cluster = SimulatedCluster::with(3, |options| options.writes_each_ms = 2);
+    let mut ask = |name: &str, conn: u64, value: &str| {
+        cluster.caller = Caller::user(name, 1);
+        cluster.ask(1, conn, MemberRequest::Write(WriteRequest::of(put(name, value))))
+    };
+    ask("neighbour", 1, "1");
+    let flood: Vec<Origin> = (10..30).map(|conn| ask("app", conn, &"x".repeat(12_000))).collect();
+    let small = ask("app", 2, "1");
+    cluster.settle();
+
+    let revision = |origin: &Origin| written(cluster.reply(1, *origin)).revision;
+    assert_eq!(flood.iter().filter(|origin| revision(origin) < revision(&small)).count(), 2);
+}
+
+#[test]
 fn a_full_queue_refuses_by_bytes_too() {
     let mut cluster = SimulatedCluster::with(1, |options| options.pending_bytes_max = 100_000);
     let append = |number: u8| {

@@ -9,7 +9,7 @@
 //! | light writes | the cost of two rounds, and more if members are far from each other |
 //! | heavy writes, each of which needs more than a round | one |
 //! | writes that are not small, while the state's flush is late | only those that may free space begin |
-//! | writes of one tenant, while others write, too | its share |
+//! | writes of one tenant, while others write, too | its share; small ones go beyond it while they are few |
 //! | releases with a weight, such as the end of a session with keys | a quarter of a round, and one more release |
 //! | other writes that only release something | none, but they stay behind the writes of their connection |
 
@@ -56,6 +56,9 @@ pub enum WriteCheckStep {
 pub(super) struct WritesInProgress {
     shares: QueueBudget,
     each_ms: usize,
+    /// Number of small writes, and the number below which they need no share.
+    small_count: usize,
+    few_small: usize,
     /// Cost of one round, from which a write is heavy.
     round_cost: usize,
     light_cost: usize,
@@ -69,6 +72,8 @@ impl WritesInProgress {
         let mut writes = Self {
             shares: QueueBudget::without_limit(QueueLoad::default()),
             each_ms: options.writes_each_ms,
+            small_count: 0,
+            few_small: 0,
             round_cost: options.round_records,
             light_cost: 0,
             light_cost_max: 0,
@@ -84,6 +89,7 @@ impl WritesInProgress {
         let ms = 1 + us as usize / 1_000;
         let requests = self.each_ms * ms;
         self.shares.set_share(QueueLoad { requests, bytes: requests * BYTES_EACH });
+        self.few_small = requests;
         // Applying a round's writes takes about ten milliseconds.
         self.light_cost_max = self.round_cost.saturating_mul(2 + ms / 10).max(requests);
     }
@@ -92,6 +98,7 @@ impl WritesInProgress {
     pub(super) fn leave(&mut self, write: &mut PendingWrite) {
         if !write.is_vital() {
             self.shares.leave(write.tenant(), write.load());
+            self.small_count -= usize::from(is_small(write));
         }
         self.forget_cost(write);
     }
@@ -125,6 +132,10 @@ impl WritesInProgress {
     }
 }
 
+fn is_small(write: &PendingWrite) -> bool {
+    write.cost() <= SMALL_COST
+}
+
 /// Limit that keeps a write waiting.
 pub(super) enum ProgressLimit {
     Heavy,
@@ -143,24 +154,30 @@ impl PendingWrites {
 
         let load = &mut self.in_progress;
         let is_heavy = load.is_heavy(write);
-        let reserve = if write.cost() <= SMALL_COST { load.light_cost_max / 8 } else { 0 };
+        let reserve = if is_small(write) { load.light_cost_max / 8 } else { 0 };
         if is_heavy && load.has_heavy {
             return Err(ProgressLimit::Heavy);
         }
         // Applying stops once the store is overfull, and small writes would then wait for a whole flush, too. The
         // cause may be a full disk, so writes that free space go on.
-        if self.is_flush_late && write.cost() > SMALL_COST && !write.proposal.command.is_allowed_when_full() {
+        if self.is_flush_late && !is_small(write) && !write.proposal.command.is_allowed_when_full() {
             return Err(ProgressLimit::Flush);
         }
         if load.light_cost.saturating_sub(reserve) >= load.light_cost_max {
             return Err(ProgressLimit::Cost);
         }
+
         let others = self.handed_out.iter().chain(&self.queued).filter(|other| !other.is_vital());
         let others = others.map(|other| (other.tenant(), other.bytes));
-        load.shares
-            .try_enter(write.tenant(), write.load(), now_us, others)
-            .map_err(|_| ProgressLimit::Share)?;
+        if load.shares.try_enter(write.tenant(), write.load(), now_us, others).is_err() {
+            // A small write would otherwise wait for a larger one from each of its tenant's connections.
+            if !is_small(write) || load.small_count >= load.few_small {
+                return Err(ProgressLimit::Share);
+            }
+            load.shares.add_counted(write.tenant(), write.load());
+        }
 
+        load.small_count += usize::from(is_small(write));
         write.is_cost_counted = true;
         if is_heavy {
             load.has_heavy = true;
@@ -219,7 +236,8 @@ impl PendingWrites {
                     Err(ProgressLimit::Heavy | ProgressLimit::Ending | ProgressLimit::Flush) => {
                         TurnResult::ConnectionWaits(write)
                     }
-                    Err(ProgressLimit::Share) => TurnResult::TenantWaits(write),
+                    Err(ProgressLimit::Share) if is_small(&write) => TurnResult::TenantWaits(write),
+                    Err(ProgressLimit::Share) => TurnResult::ConnectionWaits(write),
                     Err(ProgressLimit::Cost) => TurnResult::AllWait(write),
                 },
             }
