@@ -249,6 +249,7 @@ fn a_restore_ends_the_alarm_of_an_export() {
     let mut state = MovedState::import(&generate(1, 9), 9, 0);
     state.step(seal(0, 9)).expect("it is equal");
     state.step(EtcdMoveOp::Open { attempt: 0 }).expect("it is sealed");
+    state.apply(vec![Command::RaiseReleaseLevel { level: oarlock_types::ReleaseLevel::KNOWN }]);
     let alarms = [Alarm::FREEZE, Alarm::of_export(7)];
     state.apply(alarms.map(|alarm| Command::SetAlarm { alarm, raised: true }).into());
 
