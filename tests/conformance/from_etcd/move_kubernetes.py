@@ -111,6 +111,7 @@ def move_to_oarlock(move: BalancedMove, plane: ControlPlane, writer: BackgroundW
     slowest = max(write.duration for write in writer.acknowledged)
     report(f"of {len(writer.acknowledged):,} requests, {len(writer.errors)} failed; the slowest took {slowest:.2f} s")
     assert not writer.errors, f"requests have failed: {writer.errors[:3]}"
+    assert min(rates) >= rates[0] / 2, "the writer has lost more than half its rate"
     assert not plane.exited(), f"{plane.exited()} exited"
     assert plane.leaders() == leaders, "a component was elected anew"
     return pause

@@ -11,10 +11,16 @@ use oarlock_state::digest::digest_of;
 use oarlock_types::auth::op::Password;
 use oarlock_types::{Revision, SessionId};
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 /// Number of leases that are asked for at once.
 const LEASES_AT_ONCE: usize = 64;
+/// Number of leases that are asked for without a pause.
+const LEASES_PER_BATCH: usize = 512;
+/// The pause between two batches is this many times as long as the first of them took.
+const LEASE_PAUSE_FACTOR: u32 = 2;
 
 /// Times to live of leases, in milliseconds.
 pub(super) type LeaseTimes = BTreeMap<SessionId, u64>;
@@ -62,8 +68,17 @@ impl ApiCluster {
     }
 
     /// Lists the leases, and asks for the times to live that are not in `known`. A lease that was listed, and then not
-    /// found, has the time zero.
+    /// found, has the time zero. Makes pauses, because thousands of questions in a row slow down the cluster's writers.
     pub(super) async fn leases(&self, known: &LeaseTimes) -> CallResult<LeaseTimes> {
+        self.leases_with_pauses(known, LEASE_PAUSE_FACTOR).await
+    }
+
+    /// Returns the [leases](Self::leases) of a frozen cluster, whose writers wait for this.
+    pub(super) async fn leases_at_once(&self, known: &LeaseTimes) -> CallResult<LeaseTimes> {
+        self.leases_with_pauses(known, 0).await
+    }
+
+    async fn leases_with_pauses(&self, known: &LeaseTimes, pause_factor: u32) -> CallResult<LeaseTimes> {
         // A member lists its leases even if it lags.
         let current_member = self.header().await?.member_id;
         let listed = self.call(pb::LeaseLeasesRequest {}).await?;
@@ -72,17 +87,31 @@ impl ApiCluster {
                 .failure(&Status::unavailable("two members have answered in turn; do not name a balancer")));
         }
 
-        let time_to_live = |pb::LeaseStatus { id }| async move {
-            let session = SessionId(id.cast_unsigned());
-            if let Some(ttl_ms) = known.get(&session) {
-                return Ok((session, *ttl_ms));
+        let mut times = LeaseTimes::new();
+        let mut unknown = Vec::new();
+        for pb::LeaseStatus { id } in listed.leases {
+            match known.get_key_value(&SessionId(id.cast_unsigned())) {
+                Some((session, ttl_ms)) => times.extend([(*session, *ttl_ms)]),
+                None => unknown.push(id),
             }
-            match self.call(pb::LeaseTimeToLiveRequest { id, keys: false }).await?.granted_ttl {
-                0 => Ok((session, 0)),
-                seconds => Ok(lease_of_etcd(id, seconds)),
-            }
-        };
-        stream::iter(listed.leases).map(time_to_live).buffer_unordered(LEASES_AT_ONCE).try_collect().await
+        }
+
+        let mut pause = Duration::ZERO;
+        for batch in unknown.chunks(LEASES_PER_BATCH) {
+            sleep(pause).await;
+            let began = Instant::now();
+            let answers = stream::iter(batch.iter().copied()).map(|id| self.time_to_live(id));
+            times.extend(answers.buffer_unordered(LEASES_AT_ONCE).try_collect::<Vec<_>>().await?);
+            pause = began.elapsed() * pause_factor;
+        }
+        Ok(times)
+    }
+
+    async fn time_to_live(&self, id: i64) -> CallResult<(SessionId, u64)> {
+        match self.call(pb::LeaseTimeToLiveRequest { id, keys: false }).await?.granted_ttl {
+            0 => Ok((SessionId(id.cast_unsigned()), 0)),
+            seconds => Ok(lease_of_etcd(id, seconds)),
+        }
     }
 
     /// Returns the status of authentication; `None` for etcd 3.4, which does not tell it.

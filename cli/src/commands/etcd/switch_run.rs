@@ -247,7 +247,7 @@ impl<'a> SwitchRun<'a> {
     async fn frozen_leases(&self) -> Result<LeaseTimes, CommandError> {
         let mut known = self.leases.clone();
         for _ in 0..SEAL_TRIES {
-            known = self.pair.etcd.leases(&known).await?;
+            known = self.pair.etcd.leases_at_once(&known).await?;
             // No lease ends any more. The leader, which tells the times, may not have applied the last grant yet.
             if known.values().all(|ttl_ms| *ttl_ms > 0) {
                 return Ok(known);

@@ -12,6 +12,7 @@ use super::{DifferenceList, EtcdComparison, VerifiedSource, is_unlisted};
 use crate::args::CommonArgs;
 use crate::commands::etcd::advice::with_advice;
 use crate::commands::etcd::connection::ApiCluster;
+use crate::commands::etcd::queries::LeaseTimes;
 use crate::commands::etcd::{freeze, members, open, revocations};
 use crate::commands::way_back::{VerifiedMark, check_oarlock_stopped};
 use crate::error::CommandError;
@@ -85,7 +86,7 @@ async fn compare_with_oarlock(
     if oarlock.auth_status().await?.is_some_and(|own| own.auth_revision != export.contents().auth_revision) {
         comparison.differences.extend(["users or passwords have changed since the export".to_owned()]);
     }
-    let exported = source.leases().await?;
+    let exported = source.leases(&LeaseTimes::new()).await?;
     let mut own = oarlock.own_leases().await?;
     own.retain(|id, ttl_ms| !exported.contains_key(id) && !is_unlisted(*ttl_ms));
     comparison.differences.extend(own.keys().map(|id| format!("lease {:x} is not in the export", id.get())));

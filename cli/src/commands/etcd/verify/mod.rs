@@ -65,7 +65,7 @@ impl VerifiedSource {
         }
     }
 
-    async fn leases(&self) -> Result<LeaseTimes, CommandError> {
+    async fn leases(&self, known: &LeaseTimes) -> Result<LeaseTimes, CommandError> {
         match self {
             Self::File(database) => Ok(database
                 .contents()
@@ -73,7 +73,7 @@ impl VerifiedSource {
                 .iter()
                 .map(|one| lease_of_etcd(one.id, one.ttl_seconds))
                 .collect()),
-            Self::Server(etcd) => Ok(etcd.leases(&LeaseTimes::new()).await?),
+            Self::Server(etcd) => Ok(etcd.leases(known).await?),
         }
     }
 }
@@ -267,22 +267,28 @@ impl<'a> EtcdComparison<'a> {
 
     /// Leases cannot be read at a revision. So while they change, only a difference that lasts counts.
     async fn compare_leases(&mut self) -> Result<(), CommandError> {
-        let mut lasting = self.differing_leases().await?;
+        let mut equal = LeaseTimes::new();
+        let mut lasting = self.differing_leases(&mut equal).await?;
         let began = Instant::now();
         while self.is_following && !lasting.is_empty() && began.elapsed() < FOLLOW_TIME {
             sleep(4 * LOOK_EVERY).await;
-            let present = self.differing_leases().await?;
+            let present = self.differing_leases(&mut equal).await?;
             lasting.retain(|id, what| present.get(id) == Some(what));
         }
         self.differences.extend(lasting.iter().map(|(id, what)| format!("lease {:x} {what}", id.get())));
         Ok(())
     }
 
-    async fn differing_leases(&mut self) -> Result<BTreeMap<SessionId, String>, CommandError> {
-        let mut expected = self.source.leases().await?;
-        let mut found = self.target.leases(&LeaseTimes::new()).await?;
+    /// `equal` has the leases on which both have agreed so far. Nobody is asked for their times again.
+    async fn differing_leases(
+        &mut self,
+        equal: &mut LeaseTimes,
+    ) -> Result<BTreeMap<SessionId, String>, CommandError> {
+        let mut expected = self.source.leases(equal).await?;
+        let mut found = self.target.leases(equal).await?;
         expected.retain(|_, ttl_ms| *ttl_ms > 0);
         found.retain(|id, ttl_ms| *ttl_ms > 0 && (!is_unlisted(*ttl_ms) || expected.contains_key(id)));
+        equal.extend(expected.iter().filter(|(id, ttl_ms)| found.get(id) == Some(ttl_ms)));
 
         let open_ms = self.target.progress().await?.open_ms;
         let expired = expected.extract_if(.., |id, ttl_ms| !found.contains_key(id) && *ttl_ms <= open_ms);
