@@ -13,6 +13,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse};
 use oarlock_base::net::connection_limit::{ConnectionPlace, ConnectionPurpose};
 use oarlock_base::net::{NetStream, WriteHalf, remote};
+use oarlock_base::tls::Certificate;
 use oarlock_node::handle::{Conn, OutOfService, ReplySink, StreamPurpose};
 use oarlock_node::request::{Refusal, RequestResult, WatchFrame, reply_bytes};
 use oarlock_types::auth::AuthRejection;
@@ -216,14 +217,7 @@ impl<'p> ConnectionTask<'p> {
     async fn run(&mut self, stream: &mut NetStream, mut input: BytesMut) -> io::Result<Bytes> {
         let port = self.port;
         let inbox = self.inbox.clone();
-        let certificate = stream.certificate().cloned();
-        let mut must_stop = pin!(async {
-            tokio::select! {
-                () = port.setup.closing.wait_for_begin() => {}
-                _ = port.setup.handle.wait_until_out_of_service(StreamPurpose::Session) => {}
-                _ = async { Box::pin(certificate.as_ref()?.ended()).await; Some(()) }, if certificate.is_some() => {}
-            }
-        });
+        let mut must_stop = pin!(wait_for_reason_to_stop(port, stream.certificate().cloned()));
         let mut is_stopping = false;
         let mut alarm = pin!(sleep_until(port.started));
         let mut units =
@@ -478,5 +472,14 @@ impl<'p> ConnectionTask<'p> {
 impl Drop for ConnectionTask<'_> {
     fn drop(&mut self) {
         self.port.unlist(self.member.id());
+    }
+}
+
+/// Completes when the member closes or is out of service, or when the client's certificate has ended.
+async fn wait_for_reason_to_stop(port: &ZooKeeperPort, certificate: Option<Arc<Certificate>>) {
+    tokio::select! {
+        () = port.setup.closing.wait_for_begin() => {}
+        _ = port.setup.handle.wait_until_out_of_service(StreamPurpose::Session) => {}
+        _ = async { Box::pin(certificate.as_ref()?.ended()).await; Some(()) }, if certificate.is_some() => {}
     }
 }

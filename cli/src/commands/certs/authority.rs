@@ -267,6 +267,7 @@ impl CertificateAuthority {
     }
 
     /// Writes a client certificate that names no user, and its key, into one file. Without `serial`, it gets a new one.
+    #[cfg(feature = "server")]
     pub fn write_anonymous(&self, serial: Option<&[u8]>, path: &Path) -> Result<(), CommandError> {
         let mut parameters = params(&[], "", CLOCK_TOLERANCE * 24)?;
         parameters.distinguished_name = rcgen::DistinguishedName::new();

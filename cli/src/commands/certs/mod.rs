@@ -4,9 +4,9 @@ mod authority;
 mod replacement;
 mod serials;
 
-pub(super) use authority::{
-    CertificateAuthority, CertificateOwner, OwnerKind, Renewal, revoked_serials_in, write_private,
-};
+#[cfg(feature = "server")]
+pub(super) use authority::revoked_serials_in;
+pub(super) use authority::{CertificateAuthority, CertificateOwner, OwnerKind, Renewal, write_private};
 pub(super) use replacement::{ReplacementStage, advance_replacement};
 
 use crate::args::{CertsMakeArgs, CertsVerb, CommonArgs};
