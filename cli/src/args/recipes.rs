@@ -85,7 +85,7 @@ pub struct QueueRunArgs {
     #[arg(long, default_value = "10s", value_parser = crate::text::time)]
     pub ttl: Duration,
     /// Time for finishing the item after a signal. Then the command is stopped, and the item is given back.
-    #[arg(long, default_value = "5s", value_parser = crate::text::time)]
+    #[arg(long, default_value = "0s", value_parser = crate::text::time)]
     pub drain: Duration,
     /// Time limits of the command.
     #[command(flatten)]

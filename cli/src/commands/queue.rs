@@ -19,6 +19,9 @@ use std::time::{Duration, SystemTime};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::OnceCell;
 
+/// Time in which this process notices a signal that has ended its child.
+const SIGNAL_DELAY: Duration = Duration::from_millis(200);
+
 /// Runs a verb on queues.
 pub async fn run(common: &CommonArgs, verb: QueueVerb) -> ExitResult {
     match verb {
@@ -141,7 +144,16 @@ async fn process_item(
     ];
     let start =
         CommandSpec::new(&args.command, environment).with_limits(args.limits).forwarding_except_hangup(stop);
-    let mut running = CommandSpec { stdin: Stdio::piped(), ..start }.spawn_under(session).await?;
+    let mut running = match (CommandSpec { stdin: Stdio::piped(), ..start }).spawn_under(session).await {
+        Ok(running) => running,
+        // A signal for the whole group may have ended the start, which must not cost an attempt.
+        Err(_) if tokio::time::timeout(SIGNAL_DELAY, stop.requested()).await.is_ok() => {
+            claim.release().await?;
+            return Ok(0);
+        }
+        Err(error) => return Err(error),
+    };
+
     let input = running.stdin.take();
     let payload = claim.payload().clone();
     let feeding = tokio::spawn(async move {
