@@ -239,16 +239,19 @@ def disarm(oarlock: Oarlock) -> None:
         JsonClient(oarlock).call("maintenance/alarm", action="DEACTIVATE", memberID=FREEZE_ALARM, alarm="CORRUPT")
 
 
-def end_freeze(move: Procedure, folder: Path) -> None:
+def end_freeze(move: Procedure, folder: Path, flags: str = "--oarlock") -> None:
     """Answers the alarm as somebody on call does, and lets the clients exploit it."""
     etcdctl = f"{etcd_programs('3.4')}/etcdctl {shlex.join(move.oarlock.client_flags())}"
-    move.desk.run_meanwhile(f"{etcdctl} alarm disarm; oarlock etcd freeze --oarlock --undo", folder)
+    move.desk.run_meanwhile(f"{etcdctl} alarm disarm; oarlock etcd freeze {flags} --undo", folder)
     move.source_writer.gets_through(MEMBERS)
 
 
 WAY_BACK_LATE_INCIDENTS: Mapping[str, Callable[[Any], object]] = {
     "somebody ends the freeze": lambda move: end_freeze(move, move.desk.folder),
     "somebody ends the freeze from another folder": lambda move: end_freeze(move, move.folder),
+    "somebody ends the freeze as if it were etcd's": lambda move: end_freeze(
+        move, move.desk.folder, f"--etcd-endpoints {move.oarlock.endpoints}"
+    ),
 }
 WAY_BACK_INCIDENTS = {
     "somebody disarms the alarm": Incident(lambda move: disarm(move.oarlock)),

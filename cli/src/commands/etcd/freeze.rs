@@ -192,8 +192,9 @@ async fn check_level(common: &CommonArgs) -> Result<(), CommandError> {
     )))
 }
 
-/// Ends the freeze of [`run`].
-pub(super) async fn undo(common: &CommonArgs, cluster: &ApiCluster) -> Result<(), CommandError> {
+/// Ends the freeze of [`run`]. Exports are given up in any cluster, because --etcd-endpoints may name Oarlock.
+pub(super) async fn undo(common: &CommonArgs, cluster: &ApiCluster, force: bool) -> Result<(), CommandError> {
+    cluster.give_up_exports(force).await?;
     cluster.thaw(Alarm::FREEZE.node.get()).await?;
     report_thawed(common, cluster).await
 }

@@ -83,9 +83,13 @@ pub async fn run(common: &CommonArgs, verb: EtcdVerb) -> ExitResult {
             switch::cancel(common, ApiCluster::etcd(common, &etcd)?, route.as_deref()).await?
         }
         EtcdVerb::Freeze { oarlock: true, undo, force, .. } => freeze_oarlock(common, undo, force).await?,
-        EtcdVerb::Freeze { etcd, oarlock: false, undo, .. } => {
+        EtcdVerb::Freeze { etcd, oarlock: false, undo, force } => {
             let cluster = ApiCluster::etcd(common, &etcd)?;
-            if undo { freeze::undo(common, &cluster).await? } else { freeze::run(common, &cluster).await? }
+            if undo {
+                freeze::undo(common, &cluster, force).await?
+            } else {
+                freeze::run(common, &cluster).await?
+            }
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -97,8 +101,7 @@ pub(super) async fn freeze_oarlock(common: &CommonArgs, undo: bool, force: bool)
     if !undo {
         return freeze::run(common, &cluster).await;
     }
-    cluster.give_up_exports(force).await?;
-    freeze::undo(common, &cluster).await
+    freeze::undo(common, &cluster, force).await
 }
 
 /// Notes in the cluster of Oarlock and in `mark` that an export has its state at `frozen`.

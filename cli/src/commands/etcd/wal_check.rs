@@ -11,7 +11,12 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader};
 use std::process::Stdio;
+use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+/// Time in which the command must print a log, which may have 128 MB.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 type PipedWal = EtcdWalStream<BufReader<File>>;
 
@@ -111,9 +116,15 @@ impl MemberWals<'_> {
             });
             let _ = sender.send(read);
         });
-        result.await.map_err(io::Error::other)?.map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => io::Error::other("the output lacks the end of the newest file"),
-            _ => error,
+
+        let late = |_| io::Error::other(format!("the command has not ended within {READ_TIMEOUT:?}"));
+        timeout(READ_TIMEOUT, result).await.map_err(late)?.map_err(io::Error::other)?.map_err(|error| {
+            match error.kind() {
+                io::ErrorKind::UnexpectedEof => {
+                    io::Error::other("the output lacks the end of the newest file")
+                }
+                _ => error,
+            }
         })
     }
 }
