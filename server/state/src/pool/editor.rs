@@ -223,7 +223,7 @@ impl<'w, 'v> PoolEditor<'w, 'v> {
         let (left, entered) = (session(old), session(new));
         if left != entered {
             self.overlay.attach(entered, Keyspace::Pool, &self.name);
-            if self.members_of(left).is_empty() {
+            if !self.has_member_under(left) {
                 self.overlay.detach(left, Keyspace::Pool, &self.name);
             }
         }
@@ -231,11 +231,22 @@ impl<'w, 'v> PoolEditor<'w, 'v> {
         self.pool.member_count -= u64::from(old.is_some());
     }
 
+    /// Returns true if a session has a member. Looks from the end, because a session's end removes them from the start.
+    fn has_member_under(&self, session: SessionId) -> bool {
+        if session == SessionId(0) {
+            return false;
+        }
+        let (from, to) = layout::members_of_session(&self.name, session);
+        let mut is_found = false;
+        self.overlay.scan(&from, &to, true, &mut |_, _| {
+            is_found = true;
+            ControlFlow::Break(())
+        });
+        is_found
+    }
+
     /// The members under a session.
     pub(super) fn members_of(&self, session: SessionId) -> Vec<Bytes> {
-        if session == SessionId(0) {
-            return Vec::new();
-        }
         let (from, to) = layout::members_of_session(&self.name, session);
         layout::all(self.overlay, (&from, &to), usize::MAX, |key| {
             layout::parse_member_of_session(key).map(|(_, _, instance)| instance)

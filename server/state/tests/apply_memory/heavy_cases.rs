@@ -224,17 +224,21 @@ pub fn pool_deletion(size: usize) -> HeavyCase {
     after(new_slots(size), Command::Pool(PoolOp::Delete { pool: POOL, force: true }))
 }
 
-/// Grants all slots to one member.
-pub fn plan(size: usize) -> HeavyCase {
+pub fn join(instance: Bytes) -> Command {
     let join = PoolJoin {
-        instance: INSTANCE,
+        instance,
         session: LEASE,
         zone: String::new(),
         capacity: 1,
         address: String::new(),
         metadata: Bytes::new(),
     };
-    let joining = after(new_slots(size), Command::Pool(PoolOp::Join { pool: POOL, join }));
+    Command::Pool(PoolOp::Join { pool: POOL, join })
+}
+
+/// Grants all slots to one member.
+pub fn plan(size: usize) -> HeavyCase {
+    let joining = after(new_slots(size), join(INSTANCE));
     let basis = joining.state.machine.revision().next();
     let steps =
         (0..size).map(|slot| PlanStep::Grant { shard: slot.to_string().into(), to: INSTANCE }).collect();

@@ -199,6 +199,15 @@ fn creating_a_pool_again_is_light() {
 }
 
 #[test]
+fn leaving_a_pool_is_light_however_many_members_share_the_session() {
+    let HeavyCase { mut state, proposals } = cases::leave(1);
+    for instance in names("other", LARGE_SIZE) {
+        state.run(cases::join(instance));
+    }
+    assert!(cost_in_round(&state, proposals).is_some());
+}
+
+#[test]
 fn ends_of_sessions_fit_by_cost_and_by_memory() {
     let fitting = |state: &FilledState, cost, memory_bytes| {
         let mut room = WriteWeight { cost, memory_bytes, reply_bytes: 0 };
