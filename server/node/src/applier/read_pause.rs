@@ -9,8 +9,11 @@ use oarlock_types::pool::PoolQuery;
 
 /// Duration of a round from which a pause follows, in microseconds.
 const SLOW_ROUND_US: u64 = 5_000;
-/// Longest pause, in microseconds. No pause is longer than the round before it.
-const PAUSE_MAX_US: u64 = 100_000;
+/// Length of a pause, as a multiple of the round before it. Converting and sending the reply take as long as that round,
+/// and only the rest of the pause is left for others.
+const PAUSE_FACTOR: u64 = 3;
+/// Longest pause, in microseconds.
+const PAUSE_MAX_US: u64 = 150_000;
 
 /// State of the pauses. Times are microseconds on the monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,7 +31,7 @@ impl ReadPause {
     pub(super) fn advance(&mut self, now_us: u64) {
         *self = match *self {
             Self::Measuring(began_us) if now_us >= began_us + SLOW_ROUND_US => {
-                Self::Until(now_us + PAUSE_MAX_US.min(now_us - began_us))
+                Self::Until(now_us + PAUSE_MAX_US.min(PAUSE_FACTOR * (now_us - began_us)))
             }
             Self::Until(end_us) if now_us < end_us => *self,
             Self::None | Self::Measuring(_) | Self::Until(_) => Self::None,
@@ -63,7 +66,7 @@ mod tests {
 
     #[test]
     fn only_a_slow_round_is_followed_by_a_pause_and_that_ends() {
-        for (round_us, end_us) in [(4_000, None), (10_000, Some(20_000)), (900_000, Some(1_000_000))] {
+        for (round_us, end_us) in [(4_000, None), (10_000, Some(40_000)), (900_000, Some(1_050_000))] {
             let mut pause = ReadPause::Measuring(0);
             assert!(pause.delays(&Query::LongestHold));
             pause.advance(round_us);
@@ -72,7 +75,7 @@ mod tests {
             assert_eq!(pause.delays(&Query::LongestHold), end_us.is_some());
             assert!(!pause.delays(&Query::Members));
 
-            pause.advance(2 * round_us);
+            pause.advance(4 * round_us);
             assert_eq!(pause, ReadPause::None);
         }
     }

@@ -75,25 +75,26 @@ fn state(view: &dyn View, counters: &Counters, name: &Bytes) -> Result<PoolState
     let mut state = existing(view, name)?.state(name.clone(), counters.log_ms, counters.level);
     state.stamp_ms = counters.wall_ms();
     counters.show_deadline(&mut state.paused_until_ms);
-    let part = |key: &[u8]| layout::parse_member_or_shard(key).map(|(_, part)| part).unwrap_or_default();
+
+    // The start of each span is the prefix of its keys.
     let (from, to) = layout::members(name);
     view.scan(&from, &to, false, &mut |key, record| {
-        let mut member = PoolMemberRecord::decode(record).info(part(key));
+        let mut member = PoolMemberRecord::decode(record).info(Bytes::copy_from_slice(&key[from.len()..]));
         counters.show_deadline(&mut member.away_until_ms);
         state.members.push(member);
         ControlFlow::Continue(())
     });
     let (from, to) = layout::shards(name);
     view.scan(&from, &to, false, &mut |key, record| {
-        state.shards.push(shard_info(ShardRecord::decode(record), counters, part(key)));
+        let shard = Bytes::copy_from_slice(&key[from.len()..]);
+        state.shards.push(shard_info(ShardRecord::decode(record), counters, shard));
         ControlFlow::Continue(())
     });
+
     match state.shards_of {
         ShardSet::Named => {}
-        // Orders slots by number: shorter decimal numbers come first.
-        ShardSet::Slots(_) => state
-            .shards
-            .sort_by(|left, right| (left.shard.len(), &left.shard).cmp(&(right.shard.len(), &right.shard))),
+        // Orders slots by number: names of the same length are in order already. This sort moves each slot only once.
+        ShardSet::Slots(_) => state.shards.sort_by_cached_key(|slot| slot.shard.len()),
     }
     Ok(state)
 }

@@ -108,7 +108,7 @@ impl PoolRecord {
             paused_until_ms: self.paused_until_ms,
             pause_reason: self.pause_reason,
             members: Vec::new(),
-            shards: Vec::new(),
+            shards: Vec::with_capacity(self.shard_count as usize),
         }
     }
 
