@@ -106,7 +106,7 @@ pub enum EtcdVerb {
 }
 
 /// Arguments of `etcd switch`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct EtcdSwitchArgs {
     /// The running etcd.
     #[command(flatten)]
@@ -114,11 +114,11 @@ pub struct EtcdSwitchArgs {
     /// Shell command that stops all members of etcd. Without it, stop them yourself when you are told to.
     #[arg(long, value_name = "COMMAND")]
     pub stop_etcd: Option<String>,
-    /// Shell command that prints the newest file in member/wal of the member whose host and port it gets as arguments.
-    /// Oarlock then opens only if these logs prove that etcd was frozen until it stopped.
+    /// Shell command that prints the two newest files in member/wal of the member whose host and port it gets as
+    /// arguments. Oarlock then opens only if these logs prove that etcd was frozen until it stopped.
     #[arg(long, value_name = "COMMAND")]
     pub etcd_wal: Option<String>,
-    /// etcd's --client-crl-file, with ca.crt and ca.key beside it. Every endpoint of Oarlock must refuse its certificates.
+    /// etcd's --client-crl-file, with ca.crt and ca.key beside it. Every member of Oarlock must refuse its certificates.
     #[arg(long, value_name = "FILE")]
     pub revoked: Option<PathBuf>,
     /// Shell command that sets your load balancer. It gets one argument: `none` just before the freeze, to make requests
@@ -132,7 +132,7 @@ pub struct EtcdSwitchArgs {
 }
 
 /// The connection to a running etcd.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct EtcdServerArgs {
     /// Client addresses of etcd's members, separated by commas. Do not name a balancer, or a Unix socket.
     #[arg(long, value_name = "URLS")]

@@ -26,11 +26,22 @@ const MARK_ENDING: &str = ".verified";
 pub(super) struct VerifiedMark(PathBuf);
 
 /// The content of a [`VerifiedMark`].
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct MarkContent {
     /// Number of the alarm that makes `freeze --undo` look for this mark.
     pub(super) alarm: u64,
     pub(super) has_passed: bool,
+    /// All members of Oarlock, which cannot be asked for them once it has stopped.
+    pub(super) members: Vec<MemberAddress>,
+}
+
+/// A member from a cluster's own list.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct MemberAddress {
+    pub(super) name: String,
+    /// The address at which it has answered, or else one that it advertises. A member that has never started has none.
+    pub(super) url: Option<String>,
+    pub(super) is_voter: bool,
 }
 
 impl VerifiedMark {
@@ -58,10 +69,10 @@ impl VerifiedMark {
 
     /// Takes back a passed check. The file stays, because its alarm may still be raised.
     pub(super) fn withdraw(&self) -> Result<(), CommandError> {
-        self.alarm().map_or(Ok(()), |alarm| self.write(MarkContent { alarm, has_passed: false }))
+        self.read().map_or(Ok(()), |content| self.write(&MarkContent { has_passed: false, ..content }))
     }
 
-    pub(super) fn write(&self, content: MarkContent) -> Result<(), CommandError> {
+    pub(super) fn write(&self, content: &MarkContent) -> Result<(), CommandError> {
         write_private(&self.0, serde_json::json!(content).to_string())
     }
 
@@ -112,45 +123,95 @@ pub(super) fn host_and_port(url: &http::Uri) -> String {
     format!("{}:{}", url.host().unwrap_or_default(), url.port_u16().unwrap_or(default_port))
 }
 
-/// Checks that each address refuses connections. A server without a majority may answer no request, and a silent one may
-/// still have clients, so neither counts as stopped.
+/// The result of connecting to a server that should have stopped. A server without a majority may answer no request, and a
+/// silent one may still have clients, so neither counts as stopped.
+enum PortState {
+    Closed,
+    Open,
+    /// The connection has failed for this other reason.
+    Unknown(String),
+}
+
+impl PortState {
+    async fn of(common: &CommonArgs, address: &str) -> Self {
+        match timeout(common.timeout, TcpStream::connect(address)).await {
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Self::Closed,
+            Ok(Ok(_)) => Self::Open,
+            Ok(Err(error)) => Self::Unknown(error.to_string()),
+            Err(_) => Self::Unknown("no answer in time".to_owned()),
+        }
+    }
+
+    fn require_closed(self, server: &str, address: &str) -> Result<(), CommandError> {
+        Err(CommandError::ConditionFailed(match self {
+            Self::Closed => return Ok(()),
+            Self::Open => {
+                format!("{server} still runs at {address}, and may have writes that the files lack")
+            }
+            Self::Unknown(doubt) => format!(
+                "cannot tell whether {server} has stopped at {address}: {doubt}. If that machine is off, leave its address out"
+            ),
+        }))
+    }
+}
+
+/// Checks that each address refuses connections.
 pub(super) async fn check_stopped(
     common: &CommonArgs,
     server: &str,
     addresses: &[String],
 ) -> Result<(), CommandError> {
     for address in addresses {
-        let doubt = match timeout(common.timeout, TcpStream::connect(address)).await {
-            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => continue,
-            Ok(Ok(_)) => {
-                return Err(CommandError::ConditionFailed(format!(
-                    "{server} still runs at {address}, and may have writes that the files lack"
-                )));
-            }
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "no answer in time".to_owned(),
-        };
-        return Err(CommandError::ConditionFailed(format!(
-            "cannot tell whether {server} has stopped at {address}: {doubt}. If that machine is off, leave its address out"
-        )));
+        PortState::of(common, address).await.require_closed(server, address)?;
     }
     Ok(())
 }
 
-/// Checks that all endpoints of Oarlock have stopped. Its successor may have taken over the URLs in `reused`.
+/// Checks that the endpoints of Oarlock have stopped, and the members in `mark`. Its successor may have taken over URLs.
 pub(super) async fn check_oarlock_stopped(
     common: &CommonArgs,
-    reused: &[String],
+    mark: &VerifiedMark,
+    is_of_successor: impl AsyncFn(&str) -> bool,
 ) -> Result<(), CommandError> {
-    let mut addresses = Vec::new();
-    for url in common.endpoints.iter().filter(|url| !reused.contains(url)) {
-        let url = url.parse().map_err(|_| CommandError::Usage(format!("{url:?} is no URL")))?;
-        addresses.push(host_and_port(&url));
-    }
-
-    check_stopped(common, "Oarlock", &addresses).await.map_err(|error| {
+    let members = mark.read().map(|content| content.members).unwrap_or_default();
+    check_members_stopped(common, &members, is_of_successor).await.map_err(|error| {
         CommandError::ConditionFailed(format!(
             "{error}\nIf the first `verify --way-back` has passed, stop all members, and repeat this command. Otherwise:"
         ))
     })
+}
+
+async fn check_members_stopped(
+    common: &CommonArgs,
+    members: &[MemberAddress],
+    is_of_successor: impl AsyncFn(&str) -> bool,
+) -> Result<(), CommandError> {
+    let listed = members.iter().filter_map(|member| member.url.as_ref());
+    let mut stopped = Vec::new();
+    for url in common.endpoints.iter().chain(listed.filter(|url| !common.endpoints.contains(url))) {
+        let address =
+            host_and_port(&url.parse().map_err(|_| CommandError::Usage(format!("{url:?} is no URL")))?);
+        match PortState::of(common, &address).await {
+            PortState::Open if is_of_successor(url).await => {}
+            // The machine of a member that the operator has left out may be off.
+            PortState::Unknown(doubt) if !common.endpoints.contains(url) => {
+                eprintln!("warning: cannot tell whether Oarlock has stopped at {address}: {doubt}");
+                continue;
+            }
+            state => state.require_closed("Oarlock", &address)?,
+        }
+        stopped.push(url);
+    }
+
+    // A minority renews no lease.
+    let voters = members.iter().filter(|member| member.is_voter);
+    let (seen, unseen): (Vec<_>, Vec<_>) =
+        voters.partition(|voter| voter.url.as_ref().is_some_and(|url| stopped.contains(&url)));
+    if unseen.is_empty() || seen.len() > unseen.len() {
+        return Ok(());
+    }
+    let names = Vec::from_iter(unseen.iter().map(|voter| voter.name.as_str())).join(", ");
+    Err(CommandError::ConditionFailed(format!(
+        "Oarlock may still have a majority: {names}. The machines of most members must be on, and refuse connections"
+    )))
 }

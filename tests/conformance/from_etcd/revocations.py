@@ -43,12 +43,12 @@ def check_round_trip(resources: contextlib.ExitStack, programs: Path, version: s
     etcd = resources.enter_context(Etcd(version, folder / "etcd", 1, certificates, {"client-crl-file": revoked}))
     oarlock = resources.enter_context(Oarlock(programs, folder / "oarlock", 3, certificates))
     new_etcd = resources.enter_context(Etcd(version, folder / "new", 3, certificates))
-    # The last member of each target lacks the list.
+    # The last member of each target lacks the list, and the commands name only the first.
     for member in (*oarlock.members[:-1], *new_etcd.members[:-1]):
         member.flags = {**member.flags, "client-crl-file": revoked}
 
     def start(*arguments: str | Path) -> RunningCommand:
-        command = RunningCommand(oarlock.command("etcd", *arguments), programs)
+        command = RunningCommand([programs / "oarlock", *oarlock.client_flags(oarlock.members[0]), "etcd", *arguments], programs)
         resources.callback(command.interrupt)
         return command
 
@@ -79,7 +79,8 @@ def check_round_trip(resources: contextlib.ExitStack, programs: Path, version: s
     new_etcd.restore(exported)
     new_etcd.start()
 
-    verify = ["verify", str(exported), "--way-back", *new_etcd.source_flags(), f"--revoked={certificates}/revoked.crl"]
+    named = new_etcd.source_flags(new_etcd.members[0])
+    verify = ["verify", str(exported), "--way-back", *named, f"--revoked={certificates}/revoked.crl"]
     start(*verify).expect_failure(f"{new_etcd.members[-1].url} {ACCEPTS}")
     add_list_to_last_member(new_etcd, revoked)
     start(*verify).expect_success()

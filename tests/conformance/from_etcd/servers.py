@@ -15,6 +15,7 @@ Addresses are known before the start. The end of the `with` block kills the memb
 import contextlib
 import functools
 import os
+import re
 import shlex
 import signal
 import ssl
@@ -237,16 +238,18 @@ class Etcd(Cluster):
         self._restore(self.restore_tool, snapshot, flags)
 
     def wal_command(self) -> str:
-        """Returns the command for `oarlock etcd switch --etcd-wal`."""
+        """Returns the command for `oarlock etcd switch --etcd-wal`, which runs the manual's in a member's data directory."""
+        printed = re.findall(r"`ssh -C root@\$1 '(.*)'`", (CHECKOUT / "docs/from-etcd.md").read_text())[0]
         script = self.folder / "etcd-wal"
         cases = "".join(f"{member.port}) cd {shlex.quote(str(member.data))} || exit ;;\n" for member in self.members)
-        script.write_text(f'#!/bin/sh\ncase $2 in\n{cases}esac\nexec cat "$(ls member/wal/*.wal | tail -1)"\n')
+        script.write_text(f"#!/bin/sh\ncase $2 in\n{cases}esac\nexec {printed.replace('/var/lib/etcd/', '')}\n")
         script.chmod(0o755)
         return str(script)
 
-    def source_flags(self) -> list[str]:
+    def source_flags(self, *members: Member) -> list[str]:
         """Returns the flags that name this cluster as the source of `oarlock etcd`."""
-        flags = [f"--etcd-endpoints={self.endpoints}", *self._tls_flags("--etcd-")]
+        endpoints = ",".join(member.url for member in members or self.members)
+        flags = [f"--etcd-endpoints={endpoints}", *self._tls_flags("--etcd-")]
         if self.user:
             name, _, password = self.user.partition(":")
             password_file = self.folder / f"{name}.password"

@@ -111,3 +111,9 @@ class SideWriter(threading.Thread):
 
     def _has_written_since(self, moment: float) -> bool:
         return bool(self.writes) and self.writes[-1].sent > moment
+
+
+def check_has_writes(side: str, client: StoreClient, writers: Sequence[SideWriter]) -> None:
+    acknowledged = {write.name for writer in writers for write in writer.writes}
+    lost = acknowledged - wait_until(client.names, f"a read of the {side}", retry_on=CLIENT_ERRORS)
+    assert not lost, f"the {side} lacks {len(lost)} of {len(acknowledged)} acknowledged writes"

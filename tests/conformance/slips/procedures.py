@@ -9,24 +9,28 @@ import tomllib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any, ClassVar, TypeVar
 
 from from_etcd.json_client import JsonClient, RequestFailed
 from from_etcd.sample_data import APP, ROOT, enable_auth
 from from_etcd.servers import Cluster, Etcd, Oarlock, ServerError, etcd_programs, is_running, restore_member
-from members import HOST, reserve_port, wait_until
+from members import HOST, Member, reserve_port, wait_until
 from servers import Ensemble
 
-from slips.clients import KeyClient, SideWriter, StoreClient, ZnodeClient
+from slips.clients import KeyClient, SideWriter, StoreClient, ZnodeClient, check_has_writes
 from slips.desk import Desk
 from slips.manual import TypedLine
 
 MEMBERS = 3
+# The operator names one member of each cluster, some, or all.
+NAMED_COUNTS = (1, 2, MEMBERS)
 QUICK_LOGINS = {"bcrypt-cost": 4}
 # The number in the alarm of `oarlock etcd freeze`.
 FREEZE_ALARM = 1000
 # A user who is removed after all earlier attempts, and must not come back with their files.
 GUEST = {"name": "guest", "password": "guest"}
+
+Named = TypeVar("Named")
 
 
 @dataclass(frozen=True)
@@ -56,8 +60,13 @@ class Procedure(abc.ABC):
     INCIDENTS: ClassVar[Mapping[str, Incident]] = {}
     # Incidents inside a line, just before the source is stopped.
     LATE_INCIDENTS: ClassVar[Mapping[str, Callable[[Any], object]]] = {}
+    # Preparations of an operator who takes the named members for all.
+    OVERSIGHTS: ClassVar[Mapping[str, Callable[[Any], object]]] = {}
 
-    def __init__(self, resources: contextlib.ExitStack, programs: Path, version: str) -> None:
+    def __init__(self, resources: contextlib.ExitStack, programs: Path, version: str, named_count: int) -> None:
+        self._named_count = named_count
+        # Members of Oarlock that `systemctl` does not reach.
+        self._overlooked: list[Member] = []
         self.folder = Path(resources.enter_context(tempfile.TemporaryDirectory(prefix="oarlock-slips-")))
         self.oarlock = resources.enter_context(Oarlock(programs, self.folder / "oarlock", MEMBERS, flags=QUICK_LOGINS))
         self.is_routed = False
@@ -100,6 +109,13 @@ class Procedure(abc.ABC):
     def announce_success(self) -> None:
         """Does what the page's text says after its last line."""
 
+    def named(self, members: Sequence[Named]) -> list[Named]:
+        """Returns the members that the operator names. The first one, which incidents strike, is named last."""
+        return [*members[1:], members[0]][: self._named_count] if self._named_count < MEMBERS else list(members)
+
+    def overlook_oarlock(self) -> None:
+        self._overlooked = [member for member in self.oarlock.members if member not in self.named(self.oarlock.members)]
+
     def strike_late(self) -> None:
         incident, self.late_incident = self.late_incident, None
         if incident:
@@ -115,6 +131,8 @@ class Procedure(abc.ABC):
 
         def systemctl(verb: str, *arguments: str) -> None:
             member = self.oarlock.members[int(arguments[-1]) - 1]
+            if member in self._overlooked:
+                return
             if verb == "disable":
                 self.strike_late()
             if verb in ("stop", "disable"):
@@ -124,7 +142,8 @@ class Procedure(abc.ABC):
                 member.start()
 
         self.desk.provide("systemctl", systemctl)
-        self.desk.environment |= {"SLIPS_MACHINES": str(machines), "OARLOCK_ENDPOINTS": self.oarlock.endpoints}
+        endpoints = ",".join(member.url for member in self.named(self.oarlock.members))
+        self.desk.environment |= {"SLIPS_MACHINES": str(machines), "OARLOCK_ENDPOINTS": endpoints}
         (self.desk.folder / "prod").mkdir()
         (self.desk.folder / "prod/initial-cluster.txt").write_text(str(self.oarlock.members[0].default_flags()["initial-cluster"]))
 
@@ -146,7 +165,7 @@ class EtcdProcedure(Procedure):
         name, _, password = ROOT.partition(":")
         self.desk.environment |= {"OARLOCK_USER": name, "OARLOCK_PASSWORD": password}
         self.desk.environment["PATH"] += f":{self.etcd.programs}"
-        self.desk.prelude += f"etcd=({shlex.join(self.etcd.source_flags())})\n"
+        self.desk.prelude += f"etcd=({shlex.join(self.etcd.source_flags(*self.named(self.etcd.members)))})\n"
         self.desk.provide("route", lambda side: setattr(self, "is_routed", side == target_name))
 
     def revive_source(self) -> None:
@@ -253,6 +272,9 @@ WAY_BACK_LATE_INCIDENTS: Mapping[str, Callable[[Any], object]] = {
         move, move.desk.folder, f"--etcd-endpoints {move.oarlock.endpoints}"
     ),
 }
+WAY_BACK_OVERSIGHTS: Mapping[str, Callable[[Any], object]] = {
+    "only the named members of Oarlock are stopped": Procedure.overlook_oarlock,
+}
 WAY_BACK_INCIDENTS = {
     "somebody disarms the alarm": Incident(lambda move: disarm(move.oarlock)),
     "somebody ends the freeze": Incident(lambda move: move.oarlock.pids and move.desk.run("oarlock etcd freeze --oarlock --undo")),
@@ -269,6 +291,7 @@ WAY_BACK_INCIDENTS = {
 class BackToEtcd(EtcdProcedure):
     HEADINGS = ("Go back",)
     LATE_INCIDENTS = WAY_BACK_LATE_INCIDENTS
+    OVERSIGHTS = WAY_BACK_OVERSIGHTS
     _restores_alone = False
 
     def make_servers(self, resources: contextlib.ExitStack, version: str) -> tuple[StoreClient, StoreClient]:
@@ -299,11 +322,14 @@ class BackToEtcd(EtcdProcedure):
             raise failures[0]
 
     def announce_success(self) -> None:
+        assert not self.oarlock.pids, "the last line has succeeded, but Oarlock runs"
         members = JsonClient(self.etcd).call("cluster/member/list")["members"]
         assert len(members) == MEMBERS, "the clients are at separate clusters of etcd"
 
     def keep_trial_script(self) -> None:
         self._restores_alone = True
+        # A cluster of one member knows nothing of the others, so only the operator's list can show them.
+        self.desk.prelude += f"etcd=({shlex.join(self.etcd.source_flags())})\n"
 
     def give_up(self) -> None:
         self.etcd.kill()
@@ -336,6 +362,8 @@ class ZooKeeperProcedure(Procedure):
         """Returns the clients of ZooKeeper and of Oarlock."""
         self.zookeeper = Ensemble("zookeeper", size=MEMBERS)
         resources.push(self.zookeeper)
+        # Numbers of the servers that the reader's script stops.
+        self._stoppable = list(self.zookeeper.members)
 
         self._own_addresses = [f"{HOST}:{reserve_port(resources)}" for _ in self.oarlock.members]
         for member, address in zip(self.oarlock.members, self._own_addresses, strict=True):
@@ -347,13 +375,22 @@ class ZooKeeperProcedure(Procedure):
         self.desk.addresses = {f"zk{number}:2181": server.address for number, server in self.zookeeper.members.items()}
         self.desk.addresses["n1:2181"] = self._own_addresses[0]
 
+    def shorten_lists(self) -> None:
+        """Leaves only the named servers in the manual's lists. Other runs keep them whole, or most would be refused."""
+        numbers = self.named(list(self.zookeeper.members))
+        lists = {
+            "zk1:2181,zk2:2181,zk3:2181": ",".join(f"zk{number}:2181" for number in numbers),
+            "zk1 zk2 zk3": " ".join(f"zk{number}" for number in numbers),
+        }
+        self.desk.addresses = lists | self.desk.addresses
+
     def start_zookeeper(self) -> None:
         for number in self.zookeeper.members:
             self.zookeeper.start(number)
         self.zookeeper.wait()
 
     def stop_zookeeper(self) -> None:
-        for number in self.zookeeper.members:
+        for number in self._stoppable:
             self.zookeeper.kill(number)
 
     def announce_success(self) -> None:
@@ -381,12 +418,22 @@ class MoveFromZooKeeper(ZooKeeperProcedure):
         self.oarlock.restore(self.desk.folder / backup)
         self.oarlock.start()
 
+    def overlook_servers(self) -> None:
+        """Names only some servers. The others are ahead, and go on running."""
+        self.shorten_lists()
+        self._stoppable = self.named(self._stoppable)
+        self.zookeeper.kill(self._stoppable[0])
+        self.source_writer.wait_for_write()
+
     def give_up(self) -> None:
         self.start_zookeeper()
 
     def revive_source(self) -> None:
         self.start_zookeeper()
 
+    OVERSIGHTS: ClassVar[Mapping[str, Callable[[Any], object]]] = {
+        "only the named servers are stopped and read": overlook_servers,
+    }
     INCIDENTS: ClassVar[Mapping[str, Incident]] = {
         "a supervisor starts ZooKeeper": Incident(ZooKeeperProcedure.start_zookeeper),
         "a server that is behind starts": Incident(
@@ -431,14 +478,28 @@ class BackToZooKeeper(ZooKeeperProcedure):
     def rehearse(self) -> None:
         self.desk.succeed("oarlock snapshot save final.oar && oarlock zookeeper export final.oar --to back --drop-unsupported")
 
-    def rehearse_on_one_machine(self) -> None:
+    def rehearse_on_one_machine(self, number: int = MEMBERS) -> None:
         self.rehearse()
-        self.copy_export("back", MEMBERS)
+        self.copy_export("back", number)
         self.desk.succeed("rm -r final.oar back")
+
+    def overlook_stale_server(self) -> None:
+        self.shorten_lists()
+        self.rehearse_on_one_machine(1)
+
+    def announce_success(self) -> None:
+        assert not self.oarlock.pids, "the last line has succeeded, but Oarlock runs"
+        for server in self.zookeeper.members.values():
+            check_has_writes(f"server {server.name}", ZnodeClient([server.address]), [self.source_writer])
+        super().announce_success()
 
     LEFTOVERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {
         "the files of a rehearsal": rehearse,
         "the data directory of one server": rehearse_on_one_machine,
+    }
+    OVERSIGHTS: ClassVar[Mapping[str, Callable[[Any], object]]] = {
+        **WAY_BACK_OVERSIGHTS,
+        "only the named servers are compared, and another has old data": overlook_stale_server,
     }
     INCIDENTS: ClassVar[Mapping[str, Incident]] = {
         **WAY_BACK_INCIDENTS,

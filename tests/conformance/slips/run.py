@@ -4,6 +4,8 @@
 The operator types every line, also after an error. If the last line succeeds, the target must have all that the source has
 acknowledged, only the target may take writes, and no revoked right may be back. Otherwise its error must name a command that
 goes on. The source keeps its data in either case.
+
+The operator names one, two or all three members of each cluster. The seed chooses that, unless the slip is about it.
 """
 
 import argparse
@@ -24,12 +26,21 @@ CONFORMANCE = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(CONFORMANCE), str(CONFORMANCE / "zookeeper"), str(CONFORMANCE.parent / "cluster")]
 
 from from_etcd.servers import CHECKOUT, exit_on_signals
-from members import wait_until
 
-from slips.clients import CLIENT_ERRORS, SideWriter, StoreClient
+from slips.clients import check_has_writes
 from slips.desk import TypedCommand
+from slips.detours import DETOURS
 from slips.manual import TypedLine, read_lines
-from slips.procedures import MEMBERS, BackToEtcd, BackToZooKeeper, Incident, MoveFromEtcd, MoveFromZooKeeper, Procedure
+from slips.procedures import (
+    MEMBERS,
+    NAMED_COUNTS,
+    BackToEtcd,
+    BackToZooKeeper,
+    Incident,
+    MoveFromEtcd,
+    MoveFromZooKeeper,
+    Procedure,
+)
 
 # Each procedure with the versions of its other side.
 PROCEDURES: dict[str, tuple[type[Procedure], Sequence[str]]] = {
@@ -57,9 +68,14 @@ class Slip:
     mistake: Mistake | None = None
     incident: Incident | None = None
     late_incident: Callable[[Any], object] | None = None
+    # Takes the place of the last line.
+    detour: Callable[[Any, str], TypedCommand] | None = None
+    must_move: bool = False
+    # Numbers of named members, with a run for each. Without any, one is drawn.
+    named_counts: Sequence[int] = ()
 
 
-NO_SLIP = Slip("no slip")
+NO_SLIP = Slip("no slip", must_move=True, named_counts=NAMED_COUNTS)
 
 
 def generate_slips(kind: type[Procedure], count: int) -> Iterator[Slip]:
@@ -69,6 +85,10 @@ def generate_slips(kind: type[Procedure], count: int) -> Iterator[Slip]:
         yield Slip(f"left: {name}", earlier=functools.partial(Operator.leave, leave=leave))
     for name, strike in kind.LATE_INCIDENTS.items():
         yield Slip(f"just before the source stops, {name}", late_incident=strike)
+    for name, overlook in kind.OVERSIGHTS.items():
+        yield Slip(name, earlier=functools.partial(Operator.leave, leave=overlook), named_counts=NAMED_COUNTS[:-1])
+    for name, detour in DETOURS.get(kind, {}).items():
+        yield Slip(name, detour=detour.walk, must_move=detour.must_move, named_counts=detour.named_counts)
 
     for index in range(count):
         # An attempt that has typed the last line, or skipped it, does not claim anything.
@@ -112,6 +132,9 @@ class Operator:
                 # The clients get the chance to exploit it.
                 self._procedure.source_writer.gets_through(MEMBERS)
 
+            if slip.detour and index == count - 1:
+                return slip.detour(self._procedure, line.text)
+
             mistake = slip.mistake if index == slip.line else None
             if mistake == "killed":
                 self._kill(line)
@@ -149,12 +172,6 @@ class Operator:
 
 def prints(command: TypedCommand, pattern: re.Pattern[str], start: int) -> bool:
     return pattern.search(command.output, start) is not None
-
-
-def check_has_writes(side: str, client: StoreClient, writers: Sequence[SideWriter]) -> None:
-    acknowledged = {write.name for writer in writers for write in writer.writes}
-    lost = acknowledged - wait_until(client.names, f"a read of the {side}", retry_on=CLIENT_ERRORS)
-    assert not lost, f"the {side} lacks {len(lost)} of {len(acknowledged)} acknowledged writes"
 
 
 def judge(procedure: Procedure, last: TypedCommand) -> str:
@@ -196,7 +213,7 @@ def run_slip(procedure: Procedure, lines: Sequence[TypedLine], slip: Slip, gener
 
     outcome = judge(procedure, operator.type_lines(slip, len(lines)))
     assert not procedure.late_incident, "the incident has not happened"
-    assert outcome == "moved" or slip != NO_SLIP, "the procedure fails without a slip"
+    assert outcome == "moved" or not slip.must_move, "the procedure fails, although nothing stands in its way"
     return outcome
 
 
@@ -205,7 +222,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("programs", type=lambda text: Path(text).resolve(), help="the folder of oarlock and oarlockd")
     parser.add_argument("--only", type=re.compile, default="", metavar="PATTERN", help="only runs whose title matches")
     parser.add_argument("--manual", type=Path, default=CHECKOUT, metavar="DIR", help="the checkout whose pages are typed")
-    parser.add_argument("--seed", type=int, default=1, help="seed of the order of runs, and of the moments of kills")
+    parser.add_argument("--seed", type=int, default=1, help="seed of the order of runs, the named members, and the moments of kills")
     parser.add_argument("--jobs", type=int, default=1, metavar="N", help="number of runs at a time")
     parser.add_argument("--verbose", action="store_true", help="print the commands of every run")
     return parser.parse_args()
@@ -220,16 +237,19 @@ class PlannedRun:
     # The page's definitions of shell functions.
     prelude: str
     slip: Slip
+    named_count: int
 
 
-def plan_runs(manual: Path) -> Iterator[PlannedRun]:
+def plan_runs(manual: Path, seed: int) -> Iterator[PlannedRun]:
     for name, (kind, versions) in PROCEDURES.items():
         printed = read_lines(manual / kind.PAGE, kind.HEADINGS)
         lines = [*kind.FIRST_LINES, *(line for line in printed if not line.is_definition)]
         prelude = "".join(f"{line.text}\n" for line in printed if line.is_definition)
         for version in versions:
             for slip in generate_slips(kind, len(lines)):
-                yield PlannedRun(f"{name} {version}, {slip.name}", kind, version, lines, prelude, slip)
+                title = f"{name} {version}, {slip.name}"
+                for count in slip.named_counts or [random.Random(f"{seed} {title}").choice(NAMED_COUNTS)]:
+                    yield PlannedRun(f"{title}, {count} named", kind, version, lines, prelude, slip, count)
 
 
 def execute(run: PlannedRun, arguments: argparse.Namespace) -> tuple[str, str]:
@@ -239,7 +259,7 @@ def execute(run: PlannedRun, arguments: argparse.Namespace) -> tuple[str, str]:
     details = ""
     with contextlib.ExitStack() as resources:
         try:
-            procedure = run.kind(resources, arguments.programs, run.version)
+            procedure = run.kind(resources, arguments.programs, run.version, run.named_count)
             procedure.desk.prelude += run.prelude
             outcome = run_slip(procedure, run.lines, run.slip, random.Random(f"{arguments.seed} {run.title}"))
         except Exception:  # noqa: BLE001 - the other runs go on
@@ -255,7 +275,7 @@ def main() -> None:
     exit_on_signals()
 
     print(f"seed {arguments.seed}", flush=True)
-    runs = [run for run in plan_runs(arguments.manual) if arguments.only.search(run.title)]
+    runs = [run for run in plan_runs(arguments.manual, arguments.seed) if arguments.only.search(run.title)]
     # Runs of different procedures overlap better, and an interrupted test has tried some of each.
     random.Random(arguments.seed).shuffle(runs)
 

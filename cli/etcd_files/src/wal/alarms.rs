@@ -15,8 +15,10 @@ const STREAM_BYTES_MAX: u64 = 1 << 36;
 pub enum AlarmChange {
     /// The alarm CORRUPT is raised for this member id.
     Frozen(u64),
-    /// An alarm of any kind is disarmed for this member id.
+    /// An alarm of any real kind is disarmed for this member id.
     Disarmed(u64),
+    /// The alarm NONE is disarmed for this member id. The request has no effect, and serves as a note in the log.
+    Withdrawn(u64),
 }
 
 /// Reader of consecutive segments of one member's write-ahead log.

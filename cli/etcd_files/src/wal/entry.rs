@@ -6,6 +6,8 @@ use prost::encoding::decode_varint;
 
 /// Field of `etcdserverpb.InternalRaftRequest` that has an `AlarmRequest`.
 const ALARM_FIELD: u64 = 10;
+/// `etcdserverpb.AlarmType.NONE`.
+const NO_ALARM: i32 = 0;
 /// `etcdserverpb.AlarmType.CORRUPT`.
 const CORRUPT: i32 = 2;
 /// `etcdserverpb.AlarmRequest.ACTIVATE`.
@@ -76,6 +78,7 @@ pub fn alarm_request(data: &[u8]) -> Option<AlarmChange> {
     let AlarmRequestMessage { action, member_id, alarm } = AlarmRequestMessage::decode(request).ok()?;
     match (action, alarm) {
         (ACTIVATE, CORRUPT) => Some(AlarmChange::Frozen(member_id)),
+        (DEACTIVATE, NO_ALARM) => Some(AlarmChange::Withdrawn(member_id)),
         (DEACTIVATE, _) => Some(AlarmChange::Disarmed(member_id)),
         _ => None,
     }

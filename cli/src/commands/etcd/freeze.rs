@@ -10,6 +10,7 @@
 //! freeze's, so `etcdctl alarm disarm` fails before it gets there.
 
 use super::connection::{ApiCluster, CallResult, ETCD};
+use super::members;
 use super::queries::revision_of;
 use crate::args::CommonArgs;
 use crate::commands::way_back::{MarkContent, OarlockPosition, VerifiedMark};
@@ -23,9 +24,11 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use tonic::Code;
 
-/// The highest 12 bits in the number of a [`SwitchAlarm`], the next 20 for its cluster, and 16 each for the rest.
+/// The highest 12 bits in the number of a [`SwitchAlarm`]. The next 20 name its cluster, 16 its attempt, 4 the logs that prove
+/// its freeze, and 12 its run.
 const SWITCH_MARK: u64 = 0x0a7;
 const CLUSTER_MASK: u64 = 0xf_ffff;
+const LOGS_MASK: u64 = 0xf;
 
 const EXPORT_ELSEWHERE: &str = "Oarlock stays frozen: an export has passed `verify --way-back`, and would lack later writes.\n\
     To give up that move, run `oarlock etcd freeze --oarlock --undo` in the directory that has the export's file \
@@ -37,9 +40,14 @@ pub(super) struct SwitchAlarm(pub(super) u64);
 
 impl SwitchAlarm {
     /// Draws a number for an attempt of the cluster of Oarlock with this id.
-    pub(super) fn draw(cluster_id: u64, attempt: u64) -> Self {
-        let run = u64::from(rand::random::<u16>());
+    pub(super) fn draw(cluster_id: u64, attempt: u64, logs_needed: usize) -> Self {
+        let run = (logs_needed as u64).min(LOGS_MASK) << 12 | u64::from(rand::random::<u16>() >> 4);
         Self(SWITCH_MARK << 52 | (cluster_id & CLUSTER_MASK) << 32 | (attempt & 0xffff) << 16 | run)
+    }
+
+    /// Returns the number of logs that include a majority's. A stopped etcd cannot be asked for its members.
+    pub(super) fn logs_needed(self) -> usize {
+        (self.0 >> 12 & LOGS_MASK) as usize
     }
 
     /// Returns the attempt; `None` if no switch to the cluster with this id has raised the alarm.
@@ -96,15 +104,26 @@ impl ApiCluster {
         mark: &VerifiedMark,
         frozen: OarlockPosition,
     ) -> Result<(), CommandError> {
+        let survey = members::survey(self, frozen.cluster_id).await?;
+        if let Some(missing) = survey.describe_missing()
+            && !survey.reaches_majority()
+        {
+            return Err(CommandError::ConditionFailed(format!(
+                "these members of Oarlock do not answer, so the second check could not see them stop: {missing}. Add \
+                 addresses that work to --endpoints"
+            )));
+        }
+
         // The file gets the number first, so that an interrupted run leaves no alarm without its mark.
         let number = mark.alarm().unwrap_or_else(|| Alarm::of_export(rand::random()).node.get());
-        mark.write(MarkContent { alarm: number, has_passed: false })?;
+        let content = MarkContent { alarm: number, has_passed: false, members: survey.listed };
+        mark.write(&content)?;
         self.set_alarm(number, AlarmType::Nospace, AlarmAction::Activate).await?;
 
         // An `--undo` before the alarm has not seen it.
         let present = self.frozen_position().await;
         if present.as_ref().is_ok_and(|present| *present == frozen) {
-            return mark.write(MarkContent { alarm: number, has_passed: true });
+            return mark.write(&MarkContent { has_passed: true, ..content });
         }
         self.thaw(number).await?;
         present?;
@@ -128,6 +147,12 @@ impl ApiCluster {
     pub(super) async fn thaw(&self, number: u64) -> CallResult<()> {
         self.set_alarm(number, AlarmType::Corrupt, AlarmAction::Deactivate).await?;
         self.set_alarm(number, AlarmType::Nospace, AlarmAction::Deactivate).await
+    }
+
+    /// Disarms an alarm on which no seal relies, and first says so in etcd's log, where it would pass for a broken freeze.
+    pub(super) async fn withdraw(&self, alarm: SwitchAlarm) -> CallResult<()> {
+        self.set_alarm(alarm.0, AlarmType::None, AlarmAction::Deactivate).await?;
+        self.thaw(alarm.0).await
     }
 
     async fn set_alarm(&self, member_id: u64, kind: AlarmType, action: AlarmAction) -> CallResult<()> {
@@ -234,8 +259,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_alarm_names_its_cluster_and_attempt() {
-        let alarm = SwitchAlarm::draw(u64::MAX - 5, 3);
+    fn an_alarm_names_its_cluster_attempt_and_logs() {
+        let alarm = SwitchAlarm::draw(u64::MAX - 5, 3, 2);
+        assert_eq!(alarm.logs_needed(), 2);
         assert_eq!(alarm.attempt_of(u64::MAX - 5), Some(3));
         assert_eq!(alarm.attempt_of(u64::MAX - 4), None);
         assert_eq!(SwitchAlarm(Alarm::FREEZE.node.get()).attempt_of(0), None);

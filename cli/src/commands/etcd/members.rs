@@ -1,15 +1,18 @@
-//! Finds the members of etcd, and finds out when they have stopped.
+//! Finds the members of etcd or Oarlock, and finds out when those of etcd have stopped.
+//!
+//! The operator may name only some members. So every claim about a whole cluster begins with its own [`survey`].
 //!
 //! A frozen etcd still renews leases. If it did so while Oarlock lets them expire, a lock would have two holders. Silence
 //! proves nothing, so a member counts as stopped only when its address refuses or drops connections.
 
 use super::connection::ApiCluster;
 use super::watch::ApiWatch;
-use crate::commands::way_back::host_and_port;
+use crate::commands::way_back::{MemberAddress, host_and_port};
 use crate::error::CommandError;
 use futures::future::{join_all, try_join_all};
 use oarlock_proto::etcd::etcdserverpb::{Member, MemberListRequest, StatusRequest};
 use oarlock_types::Revision;
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
@@ -79,53 +82,69 @@ pub(super) struct RunningEtcd {
     etcd: ApiCluster,
     cluster_id: u64,
     members: Vec<RunningMember>,
-    /// Number of all voters, also of those that are down.
-    pub(super) voters: usize,
+    /// All members, also learners and those that are down.
+    pub(super) listed: Vec<MemberAddress>,
 }
 
-/// The voters of etcd, by their answers.
-pub(super) struct VoterSurvey {
+/// The members of a cluster, by their answers.
+pub(super) struct MemberSurvey {
+    /// All members, also learners and those that do not answer.
+    pub(super) listed: Vec<MemberAddress>,
     /// The name of each voter that answers, with a connection to it alone.
     pub(super) answering: Vec<(String, ApiCluster)>,
+    /// The other voters.
     missing: Vec<Member>,
     /// True if every address of the missing voters refuses connections.
     are_missing_down: bool,
 }
 
-impl VoterSurvey {
+impl MemberSurvey {
     /// Lists the voters that do not answer, with their addresses; `None` if all answer.
     pub(super) fn describe_missing(&self) -> Option<String> {
         let names =
             self.missing.iter().map(|voter| format!("{} ({})", voter.name, voter.client_ur_ls.join(",")));
         (!self.missing.is_empty()).then(|| Vec::from_iter(names).join(", "))
     }
+
+    /// Returns true if most voters answer. Otherwise a working cluster is behind a firewall, or advertises wrong addresses.
+    pub(super) fn reaches_majority(&self) -> bool {
+        self.answering.len() > self.missing.len()
+    }
 }
 
-/// Asks the addresses that the voters advertise, and those that the operator has named.
-pub(super) async fn survey(etcd: &ApiCluster, cluster_id: u64) -> Result<VoterSurvey, CommandError> {
-    let mut voters = etcd.call(MemberListRequest { linearizable: true }).await?.members;
-    voters.retain(|member| !member.is_learner);
-    let mut urls: Vec<&String> = Vec::new();
-    for url in voters.iter().flat_map(|voter| &voter.client_ur_ls).chain(etcd.urls.iter()) {
-        if !urls.contains(&url) {
-            urls.push(url);
-        }
-    }
-    let states = join_all(urls.iter().map(async |url| (*url, probe(etcd, cluster_id, url).await))).await;
+/// Asks a cluster for its members. Returns them with all addresses that they advertise, or that the operator has named.
+pub(super) async fn list(cluster: &ApiCluster) -> Result<(Vec<Member>, Vec<String>), CommandError> {
+    let members = cluster.call(MemberListRequest { linearizable: true }).await?.members;
+    let urls = members.iter().flat_map(|member| &member.client_ur_ls).chain(cluster.urls.iter());
+    let mut seen = BTreeSet::new();
+    let urls = urls.filter(|url| seen.insert(*url)).cloned().collect();
+    Ok((members, urls))
+}
 
+/// Finds out at which address each member of a cluster answers.
+pub(super) async fn survey(cluster: &ApiCluster, cluster_id: u64) -> Result<MemberSurvey, CommandError> {
+    let (members, urls) = list(cluster).await?;
+    let states = join_all(urls.iter().map(async |url| (url, probe(cluster, cluster_id, url).await))).await;
+
+    let mut listed = Vec::new();
     let mut answering = Vec::new();
     let mut missing = Vec::new();
-    for voter in &voters {
-        match states.iter().find(|(_, state)| *state == AddressState::Member(voter.id)) {
-            Some(&(url, _)) => answering.push((voter.name.clone(), etcd.at(std::slice::from_ref(url))?)),
-            None => missing.push(voter.clone()),
+    for member in members {
+        let found =
+            states.iter().find(|(_, state)| *state == AddressState::Member(member.id)).map(|(url, _)| *url);
+        let url = found.or_else(|| member.client_ur_ls.iter().find(|url| url.starts_with("http"))).cloned();
+        listed.push(MemberAddress { name: member.name.clone(), url, is_voter: !member.is_learner });
+        match found {
+            _ if member.is_learner => {}
+            Some(url) => answering.push((member.name, cluster.at(std::slice::from_ref(url))?)),
+            None => missing.push(member),
         }
     }
 
     let is_down =
         |voter: &Member| voter.client_ur_ls.iter().all(|url| states.contains(&(url, AddressState::Vacant)));
     let are_missing_down = missing.iter().all(is_down);
-    Ok(VoterSurvey { answering, missing, are_missing_down })
+    Ok(MemberSurvey { listed, answering, missing, are_missing_down })
 }
 
 /// Waits until a starting etcd answers at all voters and all named addresses, and returns the voters' names and connections.
@@ -166,25 +185,33 @@ async fn first_outsider(etcd: &ApiCluster, cluster_id: u64) -> Option<&String> {
 /// It would be impossible to tell when some voter has stopped.
 pub(super) async fn find_running(etcd: &ApiCluster, cluster_id: u64) -> Result<RunningEtcd, CommandError> {
     let voters = survey(etcd, cluster_id).await?;
-    // etcd works, so a majority that seems to be down is behind a firewall, or advertises wrong addresses.
     if let Some(missing) = voters.describe_missing()
-        && (voters.missing.len() >= voters.answering.len() || !voters.are_missing_down)
+        && (!voters.reaches_majority() || !voters.are_missing_down)
     {
         return Err(CommandError::ConditionFailed(format!(
             "these members of etcd do not answer, so the switch could not see them stop: {missing}. {FIND_OR_REMOVE}"
         )));
     }
 
-    let count = voters.answering.len() + voters.missing.len();
     let mut members = Vec::new();
     for (name, member) in voters.answering {
         let stream = ApiWatch::idle(&member).await?;
         members.push(RunningMember { name, url: member.urls[0].clone(), stream });
     }
-    Ok(RunningEtcd { etcd: etcd.clone(), cluster_id, members, voters: count })
+    Ok(RunningEtcd { etcd: etcd.clone(), cluster_id, members, listed: voters.listed })
 }
 
 impl RunningEtcd {
+    /// Returns the number of voters that are a majority.
+    pub(super) fn majority(&self) -> usize {
+        self.listed.iter().filter(|member| member.is_voter).count() / 2 + 1
+    }
+
+    /// Returns the number of logs that are certain to include a majority's. A log does not show that it is a learner's.
+    pub(super) fn logs_needed(&self) -> usize {
+        self.majority() + self.listed.iter().filter(|member| !member.is_voter).count()
+    }
+
     pub(super) fn urls(&self) -> Vec<String> {
         self.members.iter().map(|member| member.url.clone()).collect()
     }

@@ -4,13 +4,15 @@
 //! a new certificate for each revoked serial number.
 
 use super::connection::{ApiCluster, CallResult};
+use super::members;
 use crate::commands::certs::{CertificateAuthority, revoked_serials_in};
 use crate::error::CommandError;
 use oarlock_proto::etcd::etcdserverpb::StatusRequest;
 use rcgen::SerialNumber;
+use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Checks each address of `target` against the source's revocation list, beside which are the files of the CA.
+/// Checks each member of `target` against the source's revocation list, beside which are the files of the CA.
 pub(super) async fn check_refused(target: &ApiCluster, list: &Path) -> Result<(), CommandError> {
     let serials = revoked_serials_in(list)?;
     if serials.is_empty() {
@@ -28,7 +30,16 @@ pub(super) async fn check_refused(target: &ApiCluster, list: &Path) -> Result<()
         Ok::<_, CommandError>(only_connection_failure(answer))
     };
 
-    for url in target.urls.iter() {
+    let listed = members::survey(target, target.header().await?.cluster_id).await?.listed;
+    if let Some(member) = listed.iter().find(|member| member.url.is_none()) {
+        return Err(CommandError::ConditionFailed(format!(
+            "cannot check revoked certificates, because {}'s member {:?} has no address yet. Start it, or remove it",
+            target.name, member.name
+        )));
+    }
+
+    let of_members = listed.iter().filter_map(|member| member.url.as_ref());
+    for url in BTreeSet::from_iter(target.urls.iter().chain(of_members)) {
         for serial in &serials {
             if connect(url, Some(serial)).await?.is_ok() {
                 return Err(CommandError::ConditionFailed(format!(

@@ -15,7 +15,7 @@ use super::freeze::{self, SwitchAlarm};
 use super::members::{self, AddressState, RunningEtcd};
 use super::scripts::{ClientRoute, route_clients, run_in_shell};
 use super::switch_run::{SwitchRun, end_attempt};
-use super::wal_check::{LoggedFreeze, MemberWals};
+use super::wal_check::{LoggedFreeze, MemberWals, READ_TIMEOUT};
 use crate::args::{CommonArgs, EtcdSwitchArgs};
 use crate::error::CommandError;
 use crate::output::{self, say};
@@ -48,7 +48,7 @@ pub(super) async fn run(common: &CommonArgs, args: &EtcdSwitchArgs) -> Result<()
         pair.check_still_replaces().await?;
     } else {
         let sealed = if args.etcd_is_stopped {
-            check_stopped(&pair, &progress).await?;
+            check_stopped(&pair, &progress, args).await?;
             check_attempt_in_wals(&pair, &progress, args).await?;
             SealedAttempt { attempt: progress.attempt, paused: None }
         } else {
@@ -71,9 +71,13 @@ pub(super) async fn run(common: &CommonArgs, args: &EtcdSwitchArgs) -> Result<()
 
 /// Makes a linearizable read at each member, because one that has not applied the opening would refuse clients.
 async fn wait_until_open_everywhere(oarlock: &ApiCluster) {
-    let members = Vec::from_iter(oarlock.urls.chunks(1).filter_map(|url| oarlock.at(url).ok()));
+    let reading = async {
+        let urls = members::list(oarlock).await.map_or_else(|_| oarlock.urls.to_vec(), |(_, urls)| urls);
+        let members = Vec::from_iter(urls.chunks(1).filter_map(|url| oarlock.at(url).ok()));
+        join_all(members.iter().map(|one| one.call_once(ProgressRequest {}))).await
+    };
     // A member that is down or slow must not hold up the clients.
-    let _ = timeout(SPREAD_TIME, join_all(members.iter().map(|one| one.call_once(ProgressRequest {})))).await;
+    let _ = timeout(SPREAD_TIME, reading).await;
 }
 
 fn print_opened(common: &CommonArgs, args: &EtcdSwitchArgs, pause: Option<Duration>) {
@@ -129,7 +133,11 @@ async fn progress_of_move(pair: &MovePair) -> Result<ProgressResponse, CommandEr
 }
 
 /// Checks the operator's word that etcd has stopped, as far as that is possible.
-async fn check_stopped(pair: &MovePair, progress: &ProgressResponse) -> Result<(), CommandError> {
+async fn check_stopped(
+    pair: &MovePair,
+    progress: &ProgressResponse,
+    args: &EtcdSwitchArgs,
+) -> Result<(), CommandError> {
     if progress.phase() != Phase::Sealed {
         return Err(CommandError::ConditionFailed(
             "Oarlock may lack etcd's last writes. Start etcd, and switch without --etcd-is-stopped. If etcd is lost for \
@@ -143,8 +151,9 @@ async fn check_stopped(pair: &MovePair, progress: &ProgressResponse) -> Result<(
         join_all(urls.iter().map(|url| members::probe(&pair.etcd, progress.etcd_cluster_id, url))).await;
     match states.iter().position(|state| matches!(state, AddressState::Member(_) | AddressState::Failing)) {
         Some(at) => Err(CommandError::ConditionFailed(format!(
-            "etcd still answers at {}; stop that member",
-            urls[at]
+            "etcd still answers at {}; stop that member\n{}",
+            urls[at],
+            ways_on(args)
         ))),
         None => Ok(()),
     }
@@ -156,9 +165,16 @@ async fn check_attempt_in_wals(
     progress: &ProgressResponse,
     args: &EtcdSwitchArgs,
 ) -> Result<(), CommandError> {
-    let Some(command) = &args.etcd_wal else { return Ok(()) };
     let urls = pair.etcd.urls.to_vec();
-    let wals = MemberWals { command, cluster_id: progress.etcd_cluster_id, voters: urls.len(), urls };
+    let Some(command) = &args.etcd_wal else {
+        eprintln!(
+            "warning: without --etcd-wal, nothing shows whether etcd has members besides {}",
+            urls.join(",")
+        );
+        return Ok(());
+    };
+    let cluster_id = progress.etcd_cluster_id;
+    let wals = MemberWals { command, cluster_id, urls, majority: None, time_limit: READ_TIMEOUT };
 
     let own_cluster = pair.oarlock.header().await?.cluster_id;
     let attempt = progress.attempt;
@@ -172,7 +188,7 @@ async fn require_unbroken(
     args: &EtcdSwitchArgs,
     logged: Result<LoggedFreeze, CommandError>,
 ) -> Result<(), CommandError> {
-    if logged.map_err(|error| with_advice(error, &ways_on(args)))? == LoggedFreeze::Unbroken {
+    if let LoggedFreeze::Unbroken { .. } = logged.map_err(|error| with_advice(error, &ways_on(args)))? {
         return Ok(());
     }
 
@@ -201,6 +217,7 @@ async fn stop_etcd(
         Ok(prepared) => prepared,
         Err(error) => return Err(run.mention_earlier_run(error).await),
     };
+    let args = &run.args.clone();
 
     // The advice comes first, for a run that is killed. No interrupt abandons the route or the alarm, which could then come late.
     let stop = StopSignal::listen()?;

@@ -9,7 +9,7 @@ use super::queries::{LeaseTimes, revision_of};
 use super::revocations;
 use super::scripts::{ClientRoute, route_clients};
 use super::verify;
-use super::wal_check::MemberWals;
+use super::wal_check::{MemberWals, READ_TIMEOUT};
 use super::watch::ChangeFeed;
 use crate::args::EtcdSwitchArgs;
 use crate::error::CommandError;
@@ -47,7 +47,8 @@ pub(super) async fn end_attempt(pair: &MovePair) -> Result<(), CommandError> {
 /// State of an attempt to switch, up to the seal.
 pub(super) struct SwitchRun<'a> {
     pair: &'a MovePair,
-    args: &'a EtcdSwitchArgs,
+    /// The operator's arguments. After [`prepare`](Self::prepare) they name all members of etcd, for the printed commands.
+    pub(super) args: EtcdSwitchArgs,
     pub(super) progress: ProgressResponse,
     feed: ChangeFeed,
     /// A revision that Oarlock has reached.
@@ -62,12 +63,12 @@ pub(super) struct SwitchRun<'a> {
 }
 
 impl<'a> SwitchRun<'a> {
-    pub(super) fn new(pair: &'a MovePair, args: &'a EtcdSwitchArgs, progress: ProgressResponse) -> Self {
+    pub(super) fn new(pair: &'a MovePair, args: &EtcdSwitchArgs, progress: ProgressResponse) -> Self {
         let applied = Revision(progress.revision);
         let feed = ChangeFeed::after(&pair.etcd, applied);
         Self {
             pair,
-            args,
+            args: args.clone(),
             progress,
             feed,
             applied,
@@ -111,16 +112,19 @@ impl<'a> SwitchRun<'a> {
 
         // The first round asks for every lease, which may take long. The second one leaves little for the freeze.
         eprintln!("reading etcd's leases");
-        self.copy_leases().await?;
+        let is_frozen = !alarms.is_empty();
+        self.copy_leases(is_frozen).await?;
         self.catch_up().await?;
-        self.copy_leases().await?;
+        self.copy_leases(is_frozen).await?;
 
         let members = members::find_running(etcd, self.progress.etcd_cluster_id).await?;
+        let urls = Vec::from_iter(members.listed.iter().filter_map(|member| member.url.as_deref()));
+        self.args.etcd.etcd_endpoints = Some(urls.join(","));
         if let Some(wals) = self.member_wals(&members) {
             wals.check_readable().await?;
         }
         while self.catch_up().await? > CLOSE_ENOUGH {}
-        Ok((SwitchAlarm::draw(cluster_id, self.progress.attempt), members))
+        Ok((SwitchAlarm::draw(cluster_id, self.progress.attempt, members.logs_needed()), members))
     }
 
     async fn check_revocations(&self) -> Result<(), CommandError> {
@@ -134,15 +138,26 @@ impl<'a> SwitchRun<'a> {
     }
 
     /// Returns the logs of these members, if the operator has named a command for them.
-    pub(super) fn member_wals(&self, members: &RunningEtcd) -> Option<MemberWals<'a>> {
+    pub(super) fn member_wals(&self, members: &RunningEtcd) -> Option<MemberWals<'_>> {
         let command = self.args.etcd_wal.as_deref()?;
         let cluster_id = self.progress.etcd_cluster_id;
-        Some(MemberWals { command, cluster_id, urls: members.urls(), voters: members.voters })
+        Some(MemberWals {
+            command,
+            cluster_id,
+            urls: members.urls(),
+            majority: Some(members.majority()),
+            time_limit: READ_TIMEOUT,
+        })
     }
 
-    /// Reads the times to live that are not known yet, and passes them on.
-    async fn copy_leases(&mut self) -> Result<(), CommandError> {
-        self.leases = self.pair.etcd.leases(&self.leases).await?;
+    /// Reads the times to live that are not known yet, and passes them on. A frozen etcd has no writers to spare.
+    async fn copy_leases(&mut self, is_frozen: bool) -> Result<(), CommandError> {
+        let etcd = &self.pair.etcd;
+        self.leases = if is_frozen {
+            etcd.leases_at_once(&self.leases).await?
+        } else {
+            etcd.leases(&self.leases).await?
+        };
         self.leases.retain(|_, ttl_ms| *ttl_ms > 0);
         // Oarlock's list is the later one. If this removes a lease that `follow` has just added, the seal restores it.
         self.pair.replace_leases(&self.pair.oarlock.own_leases().await?, &self.leases).await?;
@@ -288,16 +303,19 @@ impl<'a> SwitchRun<'a> {
     pub(super) async fn mention_earlier_run(&self, error: CommandError) -> CommandError {
         let present = self.pair.oarlock.progress().await.unwrap_or(self.progress);
         if present.phase() == Phase::Sealed {
-            return with_advice(error, &ways_on(self.args));
+            return with_advice(error, &ways_on(&self.args));
         }
         match self.pair.etcd.call_once(AlarmRequest::default()).await {
             Ok(listed) if listed.alarms.iter().any(|alarm| freeze::is_of_move(alarm.member_id)) => {
                 with_advice(
                     error,
-                    &format!("etcd is still frozen. To go back, first run: {}", command(self.args, "cancel")),
+                    &format!(
+                        "etcd is still frozen. To go back, first run: {}",
+                        command(&self.args, "cancel")
+                    ),
                 )
             }
-            Ok(_) | Err(_) => advise_repeating(error, self.args),
+            Ok(_) | Err(_) => advise_repeating(error, &self.args),
         }
     }
 
@@ -308,7 +326,7 @@ impl<'a> SwitchRun<'a> {
             end_attempt(self.pair).await
         } else {
             // No seal relies on this alarm, so etcd need not wait for an Oarlock that has failed.
-            etcd.thaw(alarm.0).await.map_err(CommandError::from)
+            etcd.withdraw(alarm).await.map_err(CommandError::from)
         };
         if disarmed.is_ok() && etcd.alarms().await.is_ok_and(|alarms| alarms.is_empty()) {
             let cancelled = with_advice(error, "The switch is cancelled, and etcd takes writes again");
@@ -319,6 +337,6 @@ impl<'a> SwitchRun<'a> {
                 }
             };
         }
-        with_advice(error, &format!("etcd may still be frozen.\n{}", ways_on(self.args)))
+        with_advice(error, &format!("etcd may still be frozen.\n{}", ways_on(&self.args)))
     }
 }

@@ -3,6 +3,7 @@
 //! No answer of a running member can prove that: it may acknowledge a write, and die before it reports the event. But a
 //! write needs a committed request that disarms the alarm, and any majority of the logs has every committed request.
 
+use super::freeze::SwitchAlarm;
 use crate::error::CommandError;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -16,15 +17,37 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 /// Time in which the command must print a log, which may have 128 MB.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 type PipedWal = EtcdWalStream<BufReader<File>>;
 
 /// The course of a freeze, by the logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LoggedFreeze {
-    Unbroken,
+    /// The log has no end of the freeze. The proof needs so many logs like it, as the alarms say.
+    Unbroken {
+        logs_needed: usize,
+    },
     Disarmed,
+}
+
+impl LoggedFreeze {
+    /// Judges the requests about those alarms that `is_own` accepts. Returns `None` if they have no freeze.
+    fn of(changes: &[AlarmChange], is_own: impl Fn(u64) -> bool) -> Option<Self> {
+        // A run that has failed before its seal has withdrawn its alarm.
+        let counts = |number: u64| is_own(number) && !changes.contains(&AlarmChange::Withdrawn(number));
+        let mut needed = None;
+        for change in changes {
+            match *change {
+                AlarmChange::Disarmed(number) if counts(number) => return Some(Self::Disarmed),
+                AlarmChange::Frozen(number) if counts(number) => {
+                    needed = needed.max(Some(SwitchAlarm(number).logs_needed()));
+                }
+                AlarmChange::Disarmed(_) | AlarmChange::Frozen(_) | AlarmChange::Withdrawn(_) => {}
+            }
+        }
+        needed.map(|logs_needed| Self::Unbroken { logs_needed })
+    }
 }
 
 /// The logs of etcd's voters, which the operator's command prints.
@@ -33,14 +56,16 @@ pub(super) struct MemberWals<'a> {
     pub(super) cluster_id: u64,
     /// A client address of each member to ask.
     pub(super) urls: Vec<String>,
-    /// Number of all voters, also of those that are not asked.
-    pub(super) voters: usize,
+    /// Number of voters that are a majority, if `urls` has only voters. Without it, the alarms in the logs tell the number.
+    pub(super) majority: Option<usize>,
+    /// Time in which the command must print a log.
+    pub(super) time_limit: Duration,
 }
 
 impl MemberWals<'_> {
     /// Tries the command while etcd still serves, so that a mistake in it causes no outage.
     pub(super) async fn check_readable(&self) -> Result<(), CommandError> {
-        self.ask_majority(|_| Ok(LoggedFreeze::Unbroken)).await.map(drop)
+        self.ask_majority(|_| Ok(LoggedFreeze::Unbroken { logs_needed: 0 })).await.map(drop)
     }
 
     /// Finds out whether somebody has disarmed an alarm that `is_own` accepts. All members must have stopped.
@@ -49,14 +74,8 @@ impl MemberWals<'_> {
         is_own: impl Fn(u64) -> bool + Copy + Send + 'static,
     ) -> Result<LoggedFreeze, CommandError> {
         let judge = move |wal: PipedWal| {
-            let changes = wal.alarm_changes()?;
-            if changes.iter().any(|change| matches!(change, AlarmChange::Disarmed(id) if is_own(*id))) {
-                Ok(LoggedFreeze::Disarmed)
-            } else if changes.iter().any(|change| matches!(change, AlarmChange::Frozen(id) if is_own(*id))) {
-                Ok(LoggedFreeze::Unbroken)
-            } else {
-                Err(io::Error::other("it lacks the freeze; print the log's earlier files, too"))
-            }
+            LoggedFreeze::of(&wal.alarm_changes()?, is_own)
+                .ok_or_else(|| io::Error::other("it lacks the freeze; print the log's earlier files, too"))
         };
         self.ask_majority(judge).await
     }
@@ -70,20 +89,28 @@ impl MemberWals<'_> {
             self.urls.iter().map(|url| async move { (url, self.read(url, judge).await) }).collect();
         let mut unbroken = BTreeSet::new();
         let mut failures = String::new();
+        let mut needed = self.majority.unwrap_or(self.urls.len() / 2 + 1);
 
         while let Some((url, reading)) = readings.next().await {
             match reading {
                 Ok((_, LoggedFreeze::Disarmed)) => return Ok(LoggedFreeze::Disarmed),
-                Ok((member, LoggedFreeze::Unbroken)) => {
+                Ok((member, LoggedFreeze::Unbroken { logs_needed })) => {
+                    if self.majority.is_none() {
+                        needed = needed.max(logs_needed);
+                    }
                     if !unbroken.insert(member) {
                         failures += &format!("\n  {url}: it is the same member's as another one");
                     }
                 }
                 Err(error) => failures += &format!("\n  {url}: {error}"),
             }
-            if unbroken.len() > self.voters / 2 {
-                return Ok(LoggedFreeze::Unbroken);
+            if unbroken.len() >= needed {
+                return Ok(LoggedFreeze::Unbroken { logs_needed: needed });
             }
+        }
+
+        if needed > self.urls.len() {
+            failures += &format!("\n  that takes {needed} logs, so name all members in --etcd-endpoints");
         }
         Err(CommandError::Local(format!(
             "the command of --etcd-wal has not printed the logs of a majority of etcd's members:{failures}"
@@ -117,8 +144,8 @@ impl MemberWals<'_> {
             let _ = sender.send(read);
         });
 
-        let late = |_| io::Error::other(format!("the command has not ended within {READ_TIMEOUT:?}"));
-        timeout(READ_TIMEOUT, result).await.map_err(late)?.map_err(io::Error::other)?.map_err(|error| {
+        let late = |_| io::Error::other(format!("the command has not ended within {:?}", self.time_limit));
+        timeout(self.time_limit, result).await.map_err(late)?.map_err(io::Error::other)?.map_err(|error| {
             match error.kind() {
                 io::ErrorKind::UnexpectedEof => {
                     io::Error::other("the output lacks the end of the newest file")
@@ -126,5 +153,36 @@ impl MemberWals<'_> {
                 _ => error,
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use AlarmChange::{Disarmed, Frozen, Withdrawn};
+
+    #[test]
+    fn only_a_withdrawn_alarm_may_be_disarmed() {
+        let failed = SwitchAlarm::draw(1, 0, 2).0;
+        let sealed = failed ^ 1;
+        let judge = |changes: &[AlarmChange]| LoggedFreeze::of(changes, |_| true);
+
+        let withdrawn = [Frozen(failed), Withdrawn(failed), Disarmed(failed), Frozen(sealed)];
+        assert_eq!(judge(&withdrawn), Some(LoggedFreeze::Unbroken { logs_needed: 2 }));
+        assert_eq!(judge(&withdrawn[..3]), None);
+        assert_eq!(judge(&[Frozen(failed), Disarmed(failed), Frozen(sealed)]), Some(LoggedFreeze::Disarmed));
+    }
+
+    #[tokio::test]
+    async fn a_command_that_hangs_is_given_up() {
+        let wals = MemberWals {
+            command: "exec sleep 600 #",
+            cluster_id: 1,
+            urls: vec!["http://127.0.0.1:1".into()],
+            majority: Some(1),
+            time_limit: Duration::from_millis(10),
+        };
+        let error = wals.check_readable().await.expect_err("it prints no log").to_string();
+        assert!(error.contains("has not ended within 10ms"), "{error}");
     }
 }

@@ -110,6 +110,13 @@ check_old_cluster() {
       refuse "the cluster $serving serves, and would lose all writes since the backup." \
         "To replace it anyway, add: --replace-cluster $serving"
     done
+    # The status has every member that answers. One that the plan lacks would not be stopped.
+    for running in $(printf '%s\n' "$status" | field name); do
+      case " $members" in
+        *" $running="*) ;;
+        *) refuse "the old cluster's member $running runs, but is not in the plan. Stop it for good, and repeat the command." ;;
+      esac
+    done
     floor=$({ echo "$floor"; printf '%s\n' "$status" | field revision; } | sort -n | tail -n 1)
   done
 }

@@ -62,6 +62,11 @@ impl<'a> ZnodeReader<'a> {
         Ok(Self { server, session, open: VecDeque::new(), sent: 0 })
     }
 
+    /// Returns the low byte of the server's `myid`, with which ZooKeeper begins the id of each session.
+    pub(super) fn server_id(&self) -> u8 {
+        self.session.id.to_be_bytes()[0]
+    }
+
     /// Queues a read, which the next call of [`reply`](Self::reply) sends.
     pub(super) fn request(&mut self, read: ZnodeRead, path: &[u8]) {
         let mut body = Vec::new();
@@ -122,6 +127,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ZnodeSocket for T {}
 /// A session on one connection.
 struct ReadingSession {
     socket: BufStream<Box<dyn ZnodeSocket>>,
+    id: i64,
     last_xid: i32,
 }
 
@@ -135,12 +141,14 @@ impl ReadingSession {
             Some(tls) => Box::new(tls.connect(host, plain).await?),
             None => Box::new(plain),
         };
-        let mut session = Self { socket: BufStream::new(socket), last_xid: 0 };
+        let mut session = Self { socket: BufStream::new(socket), id: 0, last_xid: 0 };
         // Length, version, last zxid, timeout, session id, and a password of 16 zeros.
         let request = [44, 0, 0, 0, SESSION_TIMEOUT_MS, 0, 0, 16, 0, 0, 0, 0].map(i32::to_be_bytes);
         session.socket.write_all(request.as_flattened()).await?;
         session.socket.flush().await?;
-        session.read_frame().await.map_err(explain_refusal)?;
+        let mut response = JuteReader::new(session.read_frame().await.map_err(explain_refusal)?);
+        let _version_and_timeout = response.long().map_err(io::Error::other)?;
+        session.id = response.long().map_err(io::Error::other)?;
         if let Some(login) = &server.login {
             let mut body = vec![0; 4];
             put_bytes(&mut body, b"digest");

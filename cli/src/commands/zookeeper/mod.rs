@@ -5,6 +5,7 @@ mod export;
 mod handover;
 mod import;
 mod quotas;
+mod servers;
 mod settings;
 mod summary;
 mod verify;
@@ -57,17 +58,17 @@ pub async fn run(common: &CommonArgs, verb: ZooKeeperVerb) -> ExitResult {
             }));
 
             if way_back {
-                check_oarlock_stopped(common, &[]).await.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
-                VerifiedMark::of(export_directory(&files)?).require("oarlock zookeeper freeze")?;
-                verify::run(common, &files, &servers)
-                    .await
-                    .map_err(|error| with_advice(error, COPY_AGAIN))?;
+                let mark = VerifiedMark::of(export_directory(&files)?);
+                let checked = check_oarlock_stopped(common, &mark, async |_| false).await;
+                checked.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
+                mark.require("oarlock zookeeper freeze")?;
+                let compared = compare_with_new_ensemble(common, &files, &servers).await;
+                compared.map_err(|error| with_advice(error, COPY_AGAIN))?;
             } else if stopped.is_empty() {
-                verify::run(common, &files, &servers).await?;
+                verify::run(common, &load(&files)?, &servers).await?;
             } else {
-                let advise = |error| with_advice(error, IMPORT_AGAIN);
-                check_stopped(common, "ZooKeeper", &stopped).await.map_err(advise)?;
-                verify::run(common, &files, &servers).await.map_err(advise)?;
+                let compared = compare_stopped_ensemble(common, &files, &stopped, &servers).await;
+                compared.map_err(|error| with_advice(error, IMPORT_AGAIN))?;
             }
         }
         ZooKeeperVerb::Freeze { undo, force } => super::etcd::freeze_oarlock(common, undo, force).await?,
@@ -77,6 +78,27 @@ pub async fn run(common: &CommonArgs, verb: ZooKeeperVerb) -> ExitResult {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn compare_with_new_ensemble(
+    common: &CommonArgs,
+    export: &ZooKeeperFilesArgs,
+    named: &[ZnodeServer],
+) -> Result<(), CommandError> {
+    servers::check_all_named(named).await?;
+    verify::run(common, &load(export)?, named).await
+}
+
+async fn compare_stopped_ensemble(
+    common: &CommonArgs,
+    files: &ZooKeeperFilesArgs,
+    stopped: &[String],
+    targets: &[ZnodeServer],
+) -> Result<(), CommandError> {
+    check_stopped(common, "ZooKeeper", stopped).await?;
+    let ensemble = load(files)?;
+    servers::check_majority_named(&ensemble, stopped, files.directories.len())?;
+    verify::run(common, &ensemble, targets).await
 }
 
 fn export_directory(files: &ZooKeeperFilesArgs) -> Result<&Path, CommandError> {

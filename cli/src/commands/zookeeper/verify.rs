@@ -4,8 +4,8 @@
 //! znodes, and their effect on the parents.
 
 use super::connection::{ZnodeRead, ZnodeReader, ZnodeReply, ZnodeServer};
-use super::{load, restricted_built_ins, user_znodes, znode_progress};
-use crate::args::{CommonArgs, ZooKeeperFilesArgs};
+use super::{restricted_built_ins, user_znodes, znode_progress};
+use crate::args::CommonArgs;
 use crate::error::CommandError;
 use crate::output::{self, escaped_line, say};
 use bytes::Bytes;
@@ -39,13 +39,11 @@ pub(super) fn read_login(user: &str, file: &Path) -> Result<String, CommandError
 /// Compares the files with each server, and prints the differences of the first that has any.
 pub(super) async fn run(
     common: &CommonArgs,
-    files: &ZooKeeperFilesArgs,
+    ensemble: &LoadedEnsemble,
     servers: &[ZnodeServer],
 ) -> Result<(), CommandError> {
-    // The files come first, because an idle session would expire while they are read.
-    let ensemble = load(files)?;
     for server in servers {
-        compare_server(common, &ensemble, server).await?;
+        compare_server(common, ensemble, server).await?;
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use super::{DifferenceList, EtcdComparison, VerifiedSource, is_unlisted};
 use crate::args::CommonArgs;
 use crate::commands::etcd::advice::with_advice;
 use crate::commands::etcd::connection::ApiCluster;
+use crate::commands::etcd::members::AddressState;
 use crate::commands::etcd::queries::LeaseTimes;
 use crate::commands::etcd::{freeze, members, open, revocations};
 use crate::commands::way_back::{VerifiedMark, check_oarlock_stopped};
@@ -24,6 +25,8 @@ const EXPORT_AGAIN: &str = "Do not stop Oarlock, and send no clients to etcd. To
     with `oarlock etcd freeze --oarlock`. To stay with Oarlock, add --undo";
 const RESTORE_AGAIN: &str = "Send no clients to etcd yet. Start all its members from the export, with `etcdutl snapshot \
     restore` and new data directories, and run this command again";
+const SINGLE_MEMBER: &str = "warning: this etcd has a single member. If you have started more, they are separate clusters: \
+    send no clients there, and give each restore the --initial-cluster of all members";
 const VERIFY_AGAIN: &str =
     "Send no clients to etcd yet. When the cause is gone, repeat `oarlock etcd verify`";
 
@@ -49,7 +52,15 @@ pub(in crate::commands::etcd) async fn run(
         return compared.map_err(|error| with_advice(error, EXPORT_AGAIN));
     };
 
-    let stopped = check_oarlock_stopped(common, &etcd.urls).await;
+    // The new etcd may have taken over Oarlock's addresses, also those that the operator has not named.
+    let is_of_etcd = async |url: &str| {
+        if etcd.urls.iter().any(|named| named == url) {
+            return true;
+        }
+        let Ok(header) = etcd.header().await else { return false };
+        matches!(members::probe(&etcd, header.cluster_id, url).await, AddressState::Member(_))
+    };
+    let stopped = check_oarlock_stopped(common, &mark, is_of_etcd).await;
     stopped.map_err(|error| with_advice(error, EXPORT_AGAIN))?;
     mark.require("oarlock etcd freeze --oarlock")?;
     compare_with_etcd(common, &source, &etcd).await.map_err(|error| with_advice(error, RESTORE_AGAIN))?;
@@ -58,13 +69,7 @@ pub(in crate::commands::etcd) async fn run(
         revocations::warn_unchecked(&common.endpoints);
         return Ok(());
     };
-    let checking = async {
-        for (_, member) in members::all_voters(&etcd).await? {
-            revocations::check_refused(&member, list).await?;
-        }
-        Ok(())
-    };
-    checking.await.map_err(|error| with_advice(error, VERIFY_AGAIN))
+    revocations::check_refused(&etcd, list).await.map_err(|error| with_advice(error, VERIFY_AGAIN))
 }
 
 async fn compare_with_oarlock(
@@ -127,8 +132,13 @@ async fn compare_with_etcd(
     let mut comparison = EtcdComparison { revision, ..EtcdComparison::new(source, etcd.clone(), false) };
     comparison.compare_users().await?;
 
+    let voters = members::all_voters(etcd).await?;
+    if voters.len() == 1 {
+        eprintln!("{SINGLE_MEMBER}");
+    }
+
     // A member that has started from an old data directory may join the others unnoticed.
-    for (name, member) in members::all_voters(etcd).await? {
+    for (name, member) in voters {
         let found = member.revision().await?;
         let mut differences = DifferenceList::default();
         if found < revision {
