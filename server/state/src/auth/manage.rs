@@ -206,12 +206,7 @@ fn add_role(overlay: &mut EntryOverlay<'_>, name: &str) -> ManageResult<bool> {
 
 /// Returns whether a user has the built-in role of this name. An ordinary role must not replace it then.
 fn is_built_in_and_held(overlay: &EntryOverlay<'_>, role: &str) -> bool {
-    let holds = |name: String| {
-        UserRecord::load(overlay, &name).is_some_and(|user| user.roles.iter().any(|held| held == role))
-    };
-    role != ROOT_ROLE
-        && duty::is_built_in(overlay, role)
-        && records::names(overlay, keys::USER_SPAN).into_iter().any(holds)
+    role != ROOT_ROLE && duty::is_built_in(overlay, role) && !records::holders_of(overlay, role).is_empty()
 }
 
 fn delete_role(overlay: &mut EntryOverlay<'_>, name: &str, enabled: bool) -> ManageResult<bool> {
@@ -220,11 +215,9 @@ fn delete_role(overlay: &mut EntryOverlay<'_>, name: &str, enabled: bool) -> Man
     }
     role(overlay, name)?;
     overlay.delete(keys::role(name));
-    for holder in records::names(overlay, keys::USER_SPAN) {
-        let mut user = user(overlay, &holder)?;
-        if remove_role(&mut user, name) {
-            user.store(overlay, &holder);
-        }
+    for (holder, mut user) in records::holders_of(overlay, name) {
+        remove_role(&mut user, name);
+        user.store(overlay, &holder);
     }
     Ok(true)
 }

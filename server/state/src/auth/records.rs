@@ -196,11 +196,29 @@ impl Codec for KeyRange {
 pub(super) fn names(view: &dyn View, span: (&[u8], &[u8])) -> Vec<String> {
     let mut names = Vec::new();
     view.scan(span.0, span.1, false, &mut |key, _| {
-        let name = key.strip_prefix(span.0).and_then(|name| std::str::from_utf8(name).ok());
-        names.push(name.unwrap_or_else(|| damaged("user or role", "its name is not UTF-8")).to_owned());
+        names.push(name_in(key, span.0));
         ControlFlow::Continue(())
     });
     names
+}
+
+/// Returns the users that have a role, in order of their names.
+pub(super) fn holders_of(view: &dyn View, role: &str) -> Vec<(String, UserRecord)> {
+    let (from, to) = keys::USER_SPAN;
+    let mut holders = Vec::new();
+    view.scan(from, to, false, &mut |key, record| {
+        let user = UserRecord::decode(record);
+        if user.roles.iter().any(|held| held == role) {
+            holders.push((name_in(key, from), user));
+        }
+        ControlFlow::Continue(())
+    });
+    holders
+}
+
+fn name_in(key: &[u8], prefix: &[u8]) -> String {
+    let name = key.strip_prefix(prefix).and_then(|name| std::str::from_utf8(name).ok());
+    name.unwrap_or_else(|| damaged("user or role", "its name is not UTF-8")).to_owned()
 }
 
 /// Checks the stored data: while authentication is on, the user `root` exists and has the role `root`, and all records

@@ -208,6 +208,12 @@ fn leaving_a_pool_is_light_however_many_members_share_the_session() {
 }
 
 #[test]
+fn deleting_a_role_weighs_all_users_before_it_enters_the_log() {
+    let HeavyCase { state, proposals } = cases::role_deletion(LARGE_SIZE);
+    assert!(state.weigh(&proposals[0]).cost >= LARGE_SIZE);
+}
+
+#[test]
 fn ends_of_sessions_fit_by_cost_and_by_memory() {
     let fitting = |state: &FilledState, cost, memory_bytes| {
         let mut room = WriteWeight { cost, memory_bytes, reply_bytes: 0 };

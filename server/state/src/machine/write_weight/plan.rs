@@ -10,6 +10,7 @@ use crate::pool::{SHARD_SPAN, all_role_keys, shard_span};
 use crate::quota::Quotas;
 use crate::read_cost::BYTES_PER_UNIT;
 use bytes::Bytes;
+use oarlock_types::auth::AuthOp;
 use oarlock_types::command::{Command, Compare, CompareTarget, KeyRange, KvOp, KvTxn, RangeQuery, Update};
 use oarlock_types::etcd_move::EtcdMoveOp;
 use oarlock_types::ids::SessionId;
@@ -85,6 +86,7 @@ pub(super) fn is_needed(command: &Command) -> bool {
         | Command::ExpireSessions { .. }
         | Command::ZooKeeper(ZooKeeperOp::Close { .. })
         | Command::Site(SiteOp::Failover { .. })
+        | Command::Auth(AuthOp::DeleteRole { .. } | AuthOp::RotateKey { .. })
         | Command::EtcdMove(EtcdMoveOp::Replay(_) | EtcdMoveOp::Seal { .. })
         | Command::Pool(PoolOp::Create { .. } | PoolOp::Delete { .. })
         | Command::Pool(PoolOp::Join { .. } | PoolOp::Leave { .. }) => true,
@@ -145,6 +147,10 @@ pub(super) fn steps(command: &Command, quotas: &Quotas) -> VecDeque<WeighingStep
                 (Space::Sessions.key(&[]), Bytes::copy_from_slice(&Space::Sessions.end())),
                 RecordUse::Visit,
             );
+        }
+        Command::Auth(AuthOp::DeleteRole { .. } | AuthOp::RotateKey { .. }) => {
+            let (from, to) = keys::USER_SPAN;
+            plan.span((Bytes::from_static(from), Bytes::from_static(to)), RecordUse::Visit);
         }
         Command::Pool(op) => plan.pool(op),
         Command::Lock(LockOp::Acquire(acquire)) => plan.acquire(acquire),
