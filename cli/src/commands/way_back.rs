@@ -3,6 +3,7 @@
 use crate::args::CommonArgs;
 use crate::commands::certs::write_private;
 use crate::error::CommandError;
+use futures::future::join_all;
 use oarlock_state::Machine;
 use oarlock_types::command::FreezeCause;
 use serde::{Deserialize, Serialize};
@@ -165,6 +166,19 @@ pub(super) async fn check_stopped(
         PortState::of(common, address).await.require_closed(server, address)?;
     }
     Ok(())
+}
+
+/// Checks that no address accepts connections. Silence passes, because these addresses may be of a private network.
+pub(super) async fn check_none_listens(
+    common: &CommonArgs,
+    server: &str,
+    addresses: &[String],
+) -> Result<(), CommandError> {
+    let states = join_all(addresses.iter().map(|address| PortState::of(common, address))).await;
+    match states.iter().position(|state| matches!(state, PortState::Open)) {
+        Some(at) => PortState::Open.require_closed(server, &addresses[at]),
+        None => Ok(()),
+    }
 }
 
 /// Checks that the endpoints of Oarlock have stopped, and the members in `mark`. Its successor may have taken over URLs.

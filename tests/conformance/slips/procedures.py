@@ -70,6 +70,7 @@ class Procedure(abc.ABC):
         self.folder = Path(resources.enter_context(tempfile.TemporaryDirectory(prefix="oarlock-slips-")))
         self.oarlock = resources.enter_context(Oarlock(programs, self.folder / "oarlock", MEMBERS, flags=QUICK_LOGINS))
         self.is_routed = False
+        self.is_source_idle = False
         self.late_incident: Callable[[Any], object] | None = None
         self.source, self.target = self.make_servers(resources, version)
 
@@ -78,7 +79,7 @@ class Procedure(abc.ABC):
         self.set_up()
 
         # The source's client ignores the balancer, so that only the commands stand between it and a lost write.
-        self.source_writer = SideWriter("source", self.source, lambda: True)
+        self.source_writer = SideWriter("source", self.source, lambda: not self.is_source_idle)
         self.target_writer = SideWriter("target", self.target, lambda: self.is_routed)
         for writer in (self.source_writer, self.target_writer):
             writer.start()
@@ -392,9 +393,12 @@ class ZooKeeperProcedure(Procedure):
     def stop_zookeeper(self) -> None:
         for number in self._stoppable:
             self.zookeeper.kill(number)
+        # Writes to servers that go on running would show up as differences, and hide that nobody sees them run.
+        self.is_source_idle = not self._stoppable
 
     def announce_success(self) -> None:
         self.is_routed = True
+        self.is_source_idle = False
 
 
 class MoveFromZooKeeper(ZooKeeperProcedure):
@@ -425,6 +429,11 @@ class MoveFromZooKeeper(ZooKeeperProcedure):
         self.zookeeper.kill(self._stoppable[0])
         self.source_writer.wait_for_write()
 
+    def name_wrong_ports(self) -> None:
+        """Stops only the writers, so that the copies are complete, and names ports on which nothing listens."""
+        self._stoppable = []
+        self.desk.addresses |= {f"zk{number}:2181": server.secure_address for number, server in self.zookeeper.members.items()}
+
     def give_up(self) -> None:
         self.start_zookeeper()
 
@@ -433,6 +442,7 @@ class MoveFromZooKeeper(ZooKeeperProcedure):
 
     OVERSIGHTS: ClassVar[Mapping[str, Callable[[Any], object]]] = {
         "only the named servers are stopped and read": overlook_servers,
+        "the servers run on other ports than the named ones": name_wrong_ports,
     }
     INCIDENTS: ClassVar[Mapping[str, Incident]] = {
         "a supervisor starts ZooKeeper": Incident(ZooKeeperProcedure.start_zookeeper),

@@ -12,7 +12,7 @@ mod verify;
 
 use crate::args::{CommonArgs, ZooKeeperFilesArgs, ZooKeeperVerb};
 use crate::commands::etcd::with_advice;
-use crate::commands::way_back::{VerifiedMark, check_oarlock_stopped, check_stopped};
+use crate::commands::way_back::{VerifiedMark, check_none_listens, check_oarlock_stopped, check_stopped};
 use crate::error::{CommandError, ExitResult};
 use bytes::Bytes;
 use connection::ZnodeServer;
@@ -98,6 +98,8 @@ async fn compare_stopped_ensemble(
     check_stopped(common, "ZooKeeper", stopped).await?;
     let ensemble = load(files)?;
     servers::check_majority_named(&ensemble, stopped, files.directories.len())?;
+    // A wrong port in --stopped refuses connections, too.
+    check_none_listens(common, "ZooKeeper", &servers::election_addresses(&ensemble)).await?;
     verify::run(common, &ensemble, targets).await
 }
 

@@ -16,15 +16,34 @@ const NO_LIST: &str = "warning: ZooKeeper does not list its servers, as in 3.4 o
 struct ListedServer {
     id: u64,
     is_voter: bool,
+    /// `HOST:PORT` of its ports for elections, on which it listens as long as it runs.
+    election_addresses: Vec<String>,
 }
 
 fn parse(config: &[u8]) -> Vec<ListedServer> {
     let of_line = |line: &str| {
         let (id, addresses) = line.strip_prefix("server.")?.split_once('=')?;
-        let is_observer = addresses.split(';').next()?.ends_with(":observer");
-        Some(ListedServer { id: id.parse().ok()?, is_voter: !is_observer })
+        let (for_peers, role) = addresses.split(';').next()?.rsplit_once(':')?;
+        let election_addresses = for_peers.split('|').filter_map(election_address).collect();
+        Some(ListedServer { id: id.parse().ok()?, is_voter: role != "observer", election_addresses })
     };
     String::from_utf8_lossy(config).lines().filter_map(of_line).collect()
+}
+
+/// Leaves the quorum port out of `HOST:QUORUM_PORT:ELECTION_PORT`. Only the leader listens on it.
+fn election_address(for_peers: &str) -> Option<String> {
+    let (rest, port) = for_peers.rsplit_once(':')?;
+    let (host, _quorum_port) = rest.rsplit_once(':')?;
+    Some(format!("{host}:{port}"))
+}
+
+fn listed_in(ensemble: &LoadedEnsemble) -> Vec<ListedServer> {
+    parse(ensemble.tree.znodes.get(CONFIG).and_then(|znode| znode.data.as_deref()).unwrap_or_default())
+}
+
+/// Returns the addresses at which the servers of the ensemble in the files hold elections.
+pub(super) fn election_addresses(ensemble: &LoadedEnsemble) -> Vec<String> {
+    listed_in(ensemble).into_iter().flat_map(|server| server.election_addresses).collect()
 }
 
 /// Checks that the stopped servers, and the copied ones, are each a majority of the ensemble in the files. Then the ensemble
@@ -34,8 +53,7 @@ pub(super) fn check_majority_named(
     stopped: &[String],
     directories: usize,
 ) -> Result<(), CommandError> {
-    let config = ensemble.tree.znodes.get(CONFIG).and_then(|znode| znode.data.as_deref());
-    let listed = parse(config.unwrap_or_default());
+    let listed = listed_in(ensemble);
     if listed.is_empty() {
         eprintln!("{NO_LIST}");
         return Ok(());
@@ -107,5 +125,11 @@ mod tests {
             b"server.1=a:2888:3888:participant\nserver.12=b:2888:3888:observer;0.0.0.0:2181\nversion=0";
         let listed = Vec::from_iter(parse(config).iter().map(|server| (server.id, server.is_voter)));
         assert_eq!(listed, [(1, true), (12, false)]);
+    }
+
+    #[test]
+    fn a_server_may_have_several_election_addresses() {
+        let listed = parse(b"server.1=a:2888:3888|[::1]:2889:3889:participant;0.0.0.0:2181");
+        assert_eq!(listed[0].election_addresses, ["a:3888", "[::1]:3889"]);
     }
 }
