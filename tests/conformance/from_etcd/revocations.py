@@ -9,7 +9,10 @@ import sys
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+CONFORMANCE = Path(__file__).resolve().parents[1]
+sys.path[:0] = [str(CONFORMANCE), str(CONFORMANCE.parent / "cluster")]
+
+from members import wait_until
 
 from from_etcd.json_client import JsonClient
 from from_etcd.servers import ETCD_VERSIONS, Cluster, Etcd, Oarlock, exit_on_signals, run
@@ -33,6 +36,14 @@ def add_list_to_last_member(cluster: Cluster, revoked: Path) -> None:
     last.flags = {**last.flags, "client-crl-file": revoked}
     cluster.kill(last)
     cluster.start()
+
+
+def advertise_at_last_member(oarlock: Oarlock, url: str) -> None:
+    last = oarlock.members[-1]
+    last.flags = {**last.flags, "advertise-client-urls": url}
+    oarlock.kill(last)
+    oarlock.start()
+    wait_until(lambda: url in run(oarlock.command("--output=json", "member", "ls")), "the advertised address")
 
 
 def check_round_trip(resources: contextlib.ExitStack, programs: Path, version: str) -> None:
@@ -61,6 +72,11 @@ def check_round_trip(resources: contextlib.ExitStack, programs: Path, version: s
     make_revoked(programs, folder / "other")
     switch = ["switch", *etcd.source_flags(), f"--stop-etcd=kill -9 {etcd.pids[0]}"]
     start(*switch, "--revoked", folder / "other/revoked.crl").expect_failure("cannot check revoked certificates")
+
+    # A balancer's address still leads to etcd, whose refusal says nothing about the member.
+    advertise_at_last_member(oarlock, etcd.endpoints)
+    start(*switch, "--revoked", revoked).expect_failure("these members of Oarlock do not answer")
+    advertise_at_last_member(oarlock, oarlock.members[-1].url)
 
     refused = start(*switch, "--revoked", revoked)
     refused.expect_failure(f"{oarlock.members[-1].url} {ACCEPTS}")

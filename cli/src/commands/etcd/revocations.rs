@@ -30,15 +30,23 @@ pub(super) async fn check_refused(target: &ApiCluster, list: &Path) -> Result<()
         Ok::<_, CommandError>(only_connection_failure(answer))
     };
 
-    let listed = members::survey(target, target.header().await?.cluster_id).await?.listed;
-    if let Some(member) = listed.iter().find(|member| member.url.is_none()) {
+    let survey = members::survey(target, target.header().await?.cluster_id).await?;
+    if let Some(member) = survey.listed.iter().find(|member| member.url.is_none()) {
         return Err(CommandError::ConditionFailed(format!(
             "cannot check revoked certificates, because {}'s member {:?} has no address yet. Start it, or remove it",
             target.name, member.name
         )));
     }
+    // The address of a missing member may lead to another server, such as a balancer's, whose refusal proves nothing.
+    if let Some(missing) = survey.describe_missing() {
+        return Err(CommandError::ConditionFailed(format!(
+            "cannot check revoked certificates, because these members of {} do not answer: {missing}. Start them, or add \
+             addresses that work to its endpoints",
+            target.name
+        )));
+    }
 
-    let of_members = listed.iter().filter_map(|member| member.url.as_ref());
+    let of_members = survey.listed.iter().filter_map(|member| member.url.as_ref());
     for url in BTreeSet::from_iter(target.urls.iter().chain(of_members)) {
         for serial in &serials {
             if connect(url, Some(serial)).await?.is_ok() {
