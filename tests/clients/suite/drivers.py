@@ -1,8 +1,10 @@
 """Finds and builds the drivers."""
 
+import json
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -24,9 +26,10 @@ PYTHON = "python"
 ASYNCIO = "asyncio"
 GEVENT = "gevent"
 TYPESCRIPT = "typescript"
+JAVA = "java"
 # The drivers whose libraries also work below release level 6.
 FALLBACK_DRIVERS = (RUST, GO, PYTHON, ASYNCIO)
-LEVEL_6_DRIVERS = (TYPESCRIPT,)
+LEVEL_6_DRIVERS = (TYPESCRIPT, JAVA)
 # The drivers that play every scenario for today's members.
 MAIN_DRIVERS = (*FALLBACK_DRIVERS, *LEVEL_6_DRIVERS)
 # The drivers that have the call `block`.
@@ -58,6 +61,8 @@ def prepare(name: str, programs: Path, checkout: Path, scratch: Path) -> Driver:
         return Driver(name, [str(build_go(sources / "go", scratch))])
     if name == TYPESCRIPT:
         return Driver(name, ["node", str(build_typescript(checkout, scratch))], monotonic_clock_offset())
+    if name == JAVA:
+        return Driver(name, build_java(checkout, scratch / JAVA), monotonic_clock_offset())
     interpreter = INSTALLED / "python-gevent/bin/python" if name == GEVENT else Path(sys.executable)
     if not interpreter.exists():
         raise MissingRequirement("gevent", f"{interpreter} is missing; deploy/setup.sh --clients installs it")
@@ -97,6 +102,37 @@ def build_typescript(checkout: Path, scratch: Path) -> Path:
     # `make lint` checks the types.
     subprocess.run([checkout / "client/typescript/workspace.sh", scratch / TYPESCRIPT, "--noCheck"], check=True)
     return scratch / TYPESCRIPT / "build/driver/main.js"
+
+
+def build_java(checkout: Path, folder: Path) -> list[str]:
+    """Returns the driver's command."""
+    if not shutil.which("mvn") or not shutil.which("javac"):
+        raise MissingRequirement("java", "Maven or the JDK is not installed")
+    build = ["--quiet", "--projects=client", "-Dmaven.test.skip", "package"]
+    subprocess.run([checkout / "client/java/workspace.sh", folder, *build], check=True)
+    (library,) = folder.glob("client/target/oarlock-client-*[0-9].jar")
+    subprocess.run(["javac", "-cp", library, "-d", "classes", *folder.glob("driver/*.java")], cwd=folder, check=True)
+    subprocess.run(["jar", "cf", "driver.jar", "-C", "classes", "."], cwd=folder, check=True)
+
+    # A run starts hundreds of JVMs. These options, and an archive of the loaded classes, make each start much cheaper.
+    options = ["-ea", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xlog:disable", "-Xmx512m"]
+    program = [*options, "-cp", f"{library}:{folder / 'driver.jar'}", "driver.Main"]
+    archive = folder / "classes.jsa"
+    load_classes(["java", f"-XX:ArchiveClassesAtExit={archive}", *program])
+    return ["java", f"-XX:SharedArchiveFile={archive}", *program]
+
+
+def load_classes(command: list[str]) -> None:
+    """Lets the driver try a lock at a port that never answers."""
+    with (
+        socket.create_server(("127.0.0.1", 0)) as silent,
+        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as driver,
+    ):
+        assert driver.stdin and driver.stdout
+        endpoints = [f"127.0.0.1:{silent.getsockname()[1]}"]
+        for call in ({"call": "connect", "endpoints": endpoints, "timeout": 1.5}, {"call": "lock", "name": "any", "wait": 0}):
+            print(json.dumps({"id": 1, **call}), file=driver.stdin, flush=True)
+            driver.stdout.readline()
 
 
 def monotonic_clock_offset() -> dict[str, str]:
