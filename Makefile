@@ -132,6 +132,7 @@ test-optimized: test-programs #t the quick tests, with the optimized server
 GO_CLIENT_TESTS := ./client/go/internal/test.sh
 PYTHON_CLIENT_TESTS := python3 -B -m unittest discover -s client/python/tests -t client/python
 TYPESCRIPT_CLIENT_TESTS := ./client/typescript/check.sh test
+JAVA_CLIENT_TESTS := ./client/java/check.sh test
 SOAK_CHECK_TESTS := python3 -B -m unittest discover -s tests/clients/soak -t tests/clients
 ZOOKEEPER_SUITES := ./tests/conformance/zookeeper/run_suites.py
 WRAPPER_TESTS := ./tests/wrappers/check_wrappers.py
@@ -150,6 +151,7 @@ test-rest: setup-tests test-programs previous
 	  --also "$(SOAK_CHECK_TESTS)" \
 	  --also "$(GO_CLIENT_TESTS)" \
 	  --also "$(TYPESCRIPT_CLIENT_TESTS)" \
+	  --also "$(JAVA_CLIENT_TESTS)" \
 	  --also "$(PYTHON_CLIENT_TESTS)"
 
 # The tests with limits of time. Nothing else may run meanwhile.
@@ -187,6 +189,7 @@ ifndef ONLY
 	$(GO_CLIENT_TESTS)
 	$(PYTHON_CLIENT_TESTS)
 	$(TYPESCRIPT_CLIENT_TESTS)
+	$(JAVA_CLIENT_TESTS)
 endif
 
 places: setup-tests test-programs previous #t the client scenarios in all five places, and with the previous release's libraries
@@ -211,7 +214,7 @@ fmt: ## rewrite the formatting
 	cargo fmt --all
 	cargo fmt --manifest-path tests/fuzz/Cargo.toml
 
-lint: setup ## check formatting, and run clippy, ruff, mypy, shellcheck, go vet, staticcheck, tsc, ESLint, actionlint and helm lint
+lint: setup ## check formatting, and run clippy, ruff, mypy, shellcheck, go vet, staticcheck, tsc, ESLint, Checkstyle, actionlint and helm lint
 	@./deploy/setup.sh --lint
 	@failed=0; check() { echo "$$*"; "$$@" || failed=1; }; \
 	check cargo clippy $(DEV_FLAGS) --workspace --lib --bins --examples --benches --test '*' -- -D warnings; \
@@ -221,6 +224,7 @@ lint: setup ## check formatting, and run clippy, ruff, mypy, shellcheck, go vet,
 	check ./deploy/lint-scripts.sh; \
 	check ./.ci/lint-go.sh; \
 	check ./client/typescript/check.sh lint; \
+	check ./client/java/check.sh lint; \
 	check ./.ci/lint-workflows.sh; \
 	check ./deploy/packages/manifests.sh --check; \
 	exit $$failed
@@ -374,7 +378,7 @@ setup-soak: setup
 	$(BUILD) $(SERVED) --bin client-driver
 	$(SOAK_CHECK_TESTS)
 
-soak-clients: setup-soak #t the client libraries compete for locks and shards under faults: make soak-clients MINUTES=10
+soak-clients: setup-soak #t the client libraries compete for locks, shards, items and runs under faults: make soak-clients MINUTES=10
 	cd tests/clients && python3 -B -m soak.competition $(BIN) --minutes $(or $(MINUTES),10)
 
 soak-workers: setup-soak #t gunicorn and 1,000 goroutines hold locks while members are killed: make soak-workers MINUTES=10
@@ -475,7 +479,7 @@ bench: build #m first figures: Oarlock by itself on the work of `make measure WH
 	@cat "$$(./bench/compare $(BIN) --quick --servers oarlock)"
 
 # Each measurement is a script of that name in `bench`, which gets the programs of `make fast`, unless a branch below names it.
-MEASUREMENTS := aging archive clients compare console-scale durable fleet go-client lists micro outages scale sites tail typescript-client
+MEASUREMENTS := aging archive clients compare console-scale durable fleet go-client java-client lists micro outages scale sites tail typescript-client
 measure: #m one of the measurements of docs/internals/benchmarks.md: make measure WHAT=compare
 ifneq ($(words $(filter $(MEASUREMENTS),$(WHAT))),1)
 	@echo "WHAT must be one of: $(MEASUREMENTS)" >&2; exit 2

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Checks that the client libraries still offer what they offered in the previous release, which deploy/previous.sh names.
 #
-#   .ci/compat.sh [rust] [go] [python] [typescript]   check these libraries; all by default
+#   .ci/compat.sh [rust] [go] [python] [typescript] [java]   check these libraries; all by default
 #   .ci/compat.sh --self-test            remove a function from a copy of each client, and expect the check to name it
 #   .ci/compat.sh --keep FOLDER          store the APIs of all but Rust in FOLDER/api, for a new release
 #
 # The tools are cargo-semver-checks, apidiff and griffe, which this script installs. The old APIs for Go and Python are in
 # tests/kept. Those of the crates come from the history, because rustdoc's format changes with the compiler.
 # cargo-semver-checks does not compare the types of parameters or results; the kept examples cover some of those.
-# For TypeScript, each stored declaration must stay as it is; new ones may be added.
+# For TypeScript and Java, each stored declaration must stay as it is; new ones may be added.
 # OARLOCK_COMPAT_TREE names another checkout to check or to store.
 set -euo pipefail
 shopt -s inherit_errexit
@@ -171,20 +171,29 @@ describe_typescript() { # file
   rm -rf "$scratch/typescript"
 }
 
-check_typescript() {
-  local kept=client/typescript/first-api.txt
+describe_java() { # file
+  "$tree/client/java/workspace.sh" "$scratch/java" --quiet compile
+  (cd "$scratch/java" && ./describe-api.sh) >"$1"
+  rm -rf "$scratch/java"
+}
+
+check_declarations() { # language
+  local kept=client/$1/first-api.txt
   # Until a release has the client, its first API is the measure.
-  if git cat-file -e "$commit:client/typescript" 2>/dev/null; then kept=$(kept_api typescript.txt); fi
-  describe_typescript "$scratch/new.txt"
+  if git cat-file -e "$commit:client/$1" 2>/dev/null; then kept=$(kept_api "$1.txt"); fi
+  "describe_$1" "$scratch/new.txt"
   if grep -vxF -f "$scratch/new.txt" "$kept"; then fail "these declarations are gone or have changed"; fi
 }
+
+check_typescript() { check_declarations typescript; }
+check_java() { check_declarations java; }
 
 check() { # languages...
   local language failed=()
   git cat-file -e "$commit^{commit}" 2>/dev/null || fail "this clone lacks the previous release, $commit: git fetch --unshallow"
 
   for language in "$@"; do
-    [[ $language =~ ^(rust|go|python|typescript)$ ]] || fail "usage: $0 [LANGUAGE...] | --self-test | --keep FOLDER"
+    [[ $language =~ ^(rust|go|python|typescript|java)$ ]] || fail "usage: $0 [LANGUAGE...] | --self-test | --keep FOLDER"
     # Inside a condition, bash would ignore `set -e`, and a tool that fails could pass.
     set +e
     (
@@ -205,13 +214,14 @@ keep() { # folder
   describe_go "$scratch/go.zip"
   describe_python "$scratch/python.json"
   describe_typescript "$scratch/typescript.txt"
+  describe_java "$scratch/java.txt"
 
   python3 -m zipfile --extract "$scratch/go.zip" "$scratch/go"
   if grep -rlF -e "$tree/client/" -e "$(go env GOMODCACHE)" "$scratch"; then fail "these files contain paths of this machine"; fi
 
   gzip -9 --no-name "$scratch/python.json"
   mkdir -p "$1/api"
-  mv "$scratch/go.zip" "$scratch/python.json.gz" "$scratch/typescript.txt" "$1/api/"
+  mv "$scratch/go.zip" "$scratch/python.json.gz" "$scratch"/{typescript,java}.txt "$1/api/"
 }
 
 # Edits a file of the copy, and expects the check to fail with a finding. A compiler's error does not count.
@@ -235,6 +245,7 @@ self_test() {
   expect_finding python client/python/src/oarlock/aio/_key_calls.py 's/def cas(/def _cas(/' 'Client.cas.*was removed'
   expect_finding python client/python/src/oarlock/_readers.py 's/def instances(/def _instances(/' 'instances.*was removed'
   expect_finding typescript client/typescript/src/client.ts 's/  readLock(/  removed(/' 'Client: readLock'
+  expect_finding java client/java/client/src/main/java/oarlock/Oarlock.java 's/ readLock(/ removed(/' 'Oarlock: .* readLock'
   expect_finding go client/go/oarlock/lock.go 's/) ReadLock(/) removed(/' 'ReadLock: removed'
   expect_finding rust client/src/cluster.rs 's/pub async fn close_session(/async fn close_session(/' '::close_session, previously'
 }
@@ -242,6 +253,6 @@ self_test() {
 case ${1:-} in
   --self-test) self_test ;;
   --keep) keep "${2:?--keep needs a folder}" ;;
-  "") check python typescript go rust ;;
+  "") check python typescript java go rust ;;
   *) check "$@" ;;
 esac

@@ -83,6 +83,8 @@ if [ "${1:-}" = --tests ] || [ "${1:-}" = --clients ]; then
 fi
 if [[ ${1:-} =~ ^--(tests|clients|lint)$ ]]; then
   need "command -v npm" npm # for the TypeScript client, which needs Node 20: Debian 13 has it
+  need "command -v mvn" maven # for the Java client
+  need "command -v javac" default-jdk-headless
 fi
 if [ "${1:-}" = --tests ] || [ "${1:-}" = --conformance ]; then
   need "ls /usr/include/zookeeper/zookeeper.h && ls /usr/lib/*/libzookeeper_mt.so" libzookeeper-mt-dev # ZooKeeper's C client
@@ -242,7 +244,8 @@ if [[ ${1:-} =~ ^--(tests|clients|lint|conformance|etcd-move)$ ]]; then
   (cd tests/conformance/go && GOTOOLCHAIN=local go list -m >/dev/null 2>&1) || newer go 1.26 bin/go
 fi
 if [[ ${1:-} =~ ^--(tests|clients|lint)$ ]] && command -v npm >/dev/null; then
-  client/typescript/workspace.sh
+  [[ $(node --version) =~ ^v([2-9][0-9]|[0-9]{3})\. ]] || newer nodejs 22 bin/node
+  client/typescript/workspace.sh || echo "the tests of the TypeScript client will fail" >&2
 fi
 crds="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/crds" # of the custom resources that the Helm chart creates
 download_crd() { # Go module, file in it

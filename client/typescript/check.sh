@@ -7,6 +7,7 @@
 set -euo pipefail
 CHECKOUT=$(realpath "$(dirname "$0")/../..")
 export CHECKOUT
+PATH=${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/nodejs-22/bin:$PATH
 if ! command -v npm >/dev/null; then
   echo "skipped: node: the checks of the TypeScript client: Node.js with npm is missing"
   case ,${OARLOCK_REQUIRE:-}, in *,all,* | *,node,*) exit 1 ;; *) exit 0 ;; esac

@@ -6,6 +6,12 @@
 set -euo pipefail
 source=$(dirname "$(realpath "$0")")
 tools=${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/typescript-$(sha256sum <"$source/package-lock.json" | cut -c 1-12)
+# deploy/setup.sh installs Node there if that of the machine is too old.
+PATH=${tools%/*}/nodejs-22/bin:$PATH
+if ! [[ $(node --version) =~ ^v([2-9][0-9]|[0-9]{3})\. ]]; then
+  echo "error: the TypeScript client needs Node 20 or later, not $(node --version); with micromamba, deploy/setup.sh --clients installs it" >&2
+  exit 1
+fi
 
 mkdir -p "$tools"
 (

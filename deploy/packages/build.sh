@@ -2,7 +2,8 @@
 # Packs the programs oarlock and oarlockd of the folder BIN into the folder OUT: deploy/packages/build.sh BIN OUT
 #
 # Writes two Debian packages, a tarball, a Dockerfile, a Helm chart, Kubernetes manifests, REQUIREMENTS and SHA256SUMS.
-# With npm, it adds the TypeScript client, and compiles nothing else. DEBFULLNAME and DEBEMAIL name the maintainer of the packages.
+# With npm and Maven, it adds the clients for TypeScript and Java, and compiles nothing else.
+# DEBFULLNAME and DEBEMAIL name the maintainer of the packages.
 set -euo pipefail
 [ $# -eq 2 ] || { echo "usage: $0 BIN OUT" >&2; exit 2; }
 for program in oarlock oarlockd; do
@@ -123,11 +124,23 @@ pack_npm() {
   (cd "$work/typescript" && npm pack --ignore-scripts --loglevel=error --pack-destination "$new" >/dev/null)
 }
 
+pack_maven() {
+  client/java/workspace.sh "$work/java" --quiet -Dmaven.test.skip -Dmaven.install.skip \
+    -DaltDeploymentRepository="packages::file://$(realpath "$new")/maven" deploy
+  # These lists of versions contain the time of the build, and a dependency with a fixed version does not need them.
+  find "$new/maven" -name 'maven-metadata.xml*' -delete
+}
+
 echo "packing Oarlock $version, which takes about a minute"
 collect_files
 pack_debian
 pack_tarball
 if command -v npm >/dev/null; then pack_npm; else echo "npm is missing, so the TypeScript client is left out"; fi
+if command -v mvn >/dev/null && command -v javac >/dev/null; then
+  pack_maven
+else
+  echo "Maven or the JDK is missing, so the Java client is left out"
+fi
 fill $source/Dockerfile >"$new/Dockerfile"
 # Only the public CAs: the bundle in /etc may also have private ones of this machine.
 awk 1 /usr/share/ca-certificates/mozilla/*.crt >"$new/ca-certificates.crt"
@@ -137,7 +150,7 @@ $source/pack-kubernetes.sh "$version" "$new"
 # Patterns such as oarlock*.deb must find one version only.
 rm -f "$out"/oarlock{,-server}_*.deb "$out"/oarlock-*-linux-*.tar.gz "$out"/oarlock-client-*.tgz
 # Helm would install a template that an earlier version left.
-rm -rf "$out/helm/templates"
+rm -rf "$out/helm/templates" "$out/maven"
 cp -r "$new/." "$out/"
 cat "$out/REQUIREMENTS"
 echo "The packages are in $out; docs/install.md says how to install them:"

@@ -84,3 +84,20 @@ def check_fencing(holds: Sequence[Hold], additions: Iterable[Addition], stored: 
             for other_token, other in same_key:
                 if other_token > token and other.times_in(addition.returned_sum):
                     yield f"happened after an addition with the token {other_token}: {addition}"
+
+
+def check_items(holds: Iterable[Hold], puts: Mapping[str, WriteOutcome]) -> Iterator[str]:
+    """Work begins only on items whose put may have happened."""
+    for hold in holds:
+        if puts.get(hold.resource) not in (WriteOutcome.DONE, WriteOutcome.UNKNOWN):
+            yield f"work on an item that was not put: {hold}"
+
+
+def check_runs(holds: Iterable[Hold], successes: Mapping[str, Sequence[int]]) -> Iterator[str]:
+    """A run succeeds at most once, and does not begin again afterwards."""
+    for run, times in successes.items():
+        if len(times) > 1:
+            yield f"{run} has succeeded {len(times)} times"
+    for hold in holds:
+        if any(time < (hold.granted_at or 0) for time in successes.get(hold.resource, ())):
+            yield f"began after its run had succeeded: {hold}"

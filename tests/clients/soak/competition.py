@@ -1,4 +1,4 @@
-"""All drivers compete for locks and shards, and add to counters, while members and clients fail."""
+"""All drivers compete for locks, shards, a queue and a job, and add to counters, while members and clients fail."""
 
 import argparse
 import asyncio
@@ -17,7 +17,7 @@ from suite.play import Play, encode
 from suite.trace import Json, ScenarioFailure, eventually, expect, now
 
 from . import faults
-from .checks import DIGITS, Addition, WriteOutcome, check_exactly_once, check_fencing, check_tokens
+from .checks import DIGITS, Addition, WriteOutcome, check_exactly_once, check_fencing, check_items, check_runs, check_tokens
 from .command_line import drivers_parser, run_and_judge, stage_for
 from .faults import ClusterWithFaults, PeerNetwork
 
@@ -30,6 +30,9 @@ CONTENDERS = ("/lock-a", "/lock-b", "/lock-b")
 POOL = "/pool"
 SHARDS = 8
 UNGUARDED = "/unguarded"
+QUEUE = "/queue"
+JOB = "/job"
+SLOT_SECONDS = 2
 
 
 class Competition:
@@ -42,11 +45,15 @@ class Competition:
         self.fault_random = random.Random(seed)
         self.actors: list[Actor] = []
         self.additions: list[Addition] = []
+        # The outcome of each put into the queue, and the times at which a client has reported each run as its success.
+        self.puts: dict[str, WriteOutcome] = {}
+        self.successes: dict[str, list[int]] = defaultdict(list)
         self.fault_count = 0
         self.longest_recovery = 0.0
         self.is_over = False
         self._numbers: dict[str, itertools.count[int]] = defaultdict(itertools.count)
-        # When each client sent its last successful addition under each lock, in the pool, and without a guard.
+        # When each client sent its last successful addition under each lock, in the pool and without a guard, its last
+        # item, and its last call of `once`.
         self._progress_at: dict[tuple[str, str], int] = defaultdict(int)
 
     async def run(self, seconds: float) -> None:
@@ -57,12 +64,16 @@ class Competition:
             for actor in self.actors:
                 tasks.create_task(self.add_unguarded(actor))
                 tasks.create_task(self.work_in_pool(actor))
+                tasks.create_task(self.fill_queue(actor))
+                tasks.create_task(self.run_job(actor))
+                actor.call("work", "worker", queue=QUEUE, attempts=1000, seconds=0.2)
                 for index, lock in enumerate(CONTENDERS):
                     # A driver can have only one cancellable call.
                     waits: list[Json] = [{}, {}, {"wait": 0}, {"wait": 1}, {"cancellable": True} if index == 0 else {}]
                     tasks.create_task(self.contend(actor, lock, waits))
             await self.make_faults(seconds)
             self.is_over = True
+        await eventually(self.have_all_items_begun, "work on every item that the queue has accepted")
 
     async def make_faults(self, seconds: float) -> None:
         """Waits for progress after every fault. Otherwise the next one could free a lock that a client has forgotten."""
@@ -86,8 +97,8 @@ class Competition:
         async def has_added(client: str, kind: str) -> bool:
             return self._progress_at[client, kind] > since
 
-        for actor, kind in itertools.product(self.actors, (UNGUARDED, *CONTENDERS, POOL)):
-            await eventually(functools.partial(has_added, actor.name, kind), f"an addition of {actor.name} under {kind}")
+        for actor, kind in itertools.product(self.actors, (UNGUARDED, *CONTENDERS, POOL, QUEUE, JOB)):
+            await eventually(functools.partial(has_added, actor.name, kind), f"a success of {actor.name} under {kind}")
         self.cluster.expect_all_running()
         self.longest_recovery = max(self.longest_recovery, (now() - since) / 1e9)
 
@@ -157,6 +168,40 @@ class Competition:
                     await self.add(actor, POOL, self.random.choice(recent))
             await actor.call("leave", handle=member).answer()
 
+    async def fill_queue(self, actor: Actor) -> None:
+        while not self.is_over:
+            payload = f"item{next(self._numbers[QUEUE])}"
+            self.puts[f"{QUEUE}/{payload}"] = WriteOutcome.UNKNOWN
+            call = actor.call("enqueue", queue=QUEUE, payload=payload)
+            answer = await call.answer()
+            if "ok" in answer:
+                self.puts[f"{QUEUE}/{payload}"] = WriteOutcome.DONE
+                self._progress_at[actor.name, QUEUE] = call.sent_at
+            elif answer["error"] == "NotProposed":
+                self.puts[f"{QUEUE}/{payload}"] = WriteOutcome.NOT_DONE
+            else:
+                expect(answer["error"] == "Unknown", f"a fault explains {actor.name}'s answer {describe(answer)}")
+            await asyncio.sleep(self.random.uniform(0, 2))
+
+    async def have_all_items_begun(self) -> bool:
+        accepted = {item for item, outcome in self.puts.items() if outcome is WriteOutcome.DONE}
+        return accepted <= {hold.resource for actor in self.actors for hold in actor.holds}
+
+    async def run_job(self, actor: Actor) -> None:
+        """Calls `once` in each slot, at nearly the same moment as the others."""
+        while not self.is_over:
+            await asyncio.sleep(SLOT_SECONDS - time.monotonic() % SLOT_SECONDS + self.random.uniform(0.01, 0.1))
+            slot = str(int(time.monotonic() / SLOT_SECONDS))
+            call = actor.call("once", f"r{next(self._numbers[actor.name])}", name=JOB, slot=slot, seconds=0.3)
+            answer = await call.answer()
+            if "ok" in answer:
+                self._progress_at[actor.name, JOB] = call.sent_at
+                if answer["ok"]["ran"]:
+                    self.successes[f"{JOB}/{slot}"].append(answer["at"])
+            else:
+                is_explained = answer["error"] in ("NotHeld", "NotProposed", "Unknown") or answer.get("code") == "FENCED"
+                expect(is_explained, f"{call} does not fail with {describe(answer)}")
+
     async def check(self) -> list[str]:
         """Compares the history with the counters, which it reads without a client library, and prints the counts."""
         stored = {}
@@ -171,6 +216,8 @@ class Competition:
             *check_tokens(holds),
             *check_exactly_once(self.additions, stored),
             *check_fencing(holds, self.additions, stored),
+            *check_items([hold for hold in holds if hold.resource.startswith(QUEUE)], self.puts),
+            *check_runs(holds, self.successes),
         ]
 
     def counts(self, actor: Actor, stored: dict[str, int]) -> str:
@@ -180,8 +227,9 @@ class Competition:
         locks = sum(hold.resource in CONTENDERS for hold in actor.holds if hold.granted_at)
         lost = sum(notice["cause"] != "released" for notice in actor.printed("lost"))
         additions = ", ".join(f"{outcomes[outcome]} {outcome.value}" for outcome in WriteOutcome)
-        shards = len(actor.printed("started"))
-        return f"{locks} locks ({lost} lost), {shards} shards; additions: {additions} ({happened} happened)"
+        shards, items, runs = (sum(hold.resource.startswith(kind) for hold in actor.holds) for kind in (POOL, QUEUE, JOB))
+        holds = f"{locks} locks, {shards} shards, {items} items, {runs} runs ({lost} lost)"
+        return f"{holds}; additions: {additions} ({happened} happened)"
 
 
 def name_in_driver(hold: Hold) -> str:

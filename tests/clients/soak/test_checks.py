@@ -4,7 +4,7 @@ import unittest
 
 from suite.invariant import Hold
 
-from .checks import Addition, WriteOutcome, check_exactly_once, check_fencing, check_tokens
+from .checks import Addition, WriteOutcome, check_exactly_once, check_fencing, check_items, check_runs, check_tokens
 
 OLD = Hold("go's h1", "/lock", token=1, granted_at=10, valid_at=18)
 NEW = Hold("rust's h2", "/lock", token=2, granted_at=20)
@@ -19,6 +19,14 @@ def fencing_problems(counter: int, *additions: Addition) -> int:
 
 
 class Checks(unittest.TestCase):
+    def test_only_an_item_that_may_be_put_begins(self) -> None:
+        problems = [len(list(check_items([OLD], {"/lock": outcome}))) for outcome in WriteOutcome]
+        self.assertEqual(problems, [0, 1, 1, 0])
+
+    def test_run_neither_succeeds_twice_nor_begins_after_its_success(self) -> None:
+        problems = [len(list(check_runs([OLD, NEW], {"/lock": times}))) for times in ([25], [25, 30], [19])]
+        self.assertEqual(problems, [0, 1, 1])
+
     def test_each_outcome_allows_only_its_counts(self) -> None:
         counts = {"done": [1], "fenced": [0], "not done": [0], "unknown": [0, 1]}
         for outcome in WriteOutcome:

@@ -60,7 +60,8 @@ def prepare(name: str, programs: Path, checkout: Path, scratch: Path) -> Driver:
     if name == GO:
         return Driver(name, [str(build_go(sources / "go", scratch))])
     if name == TYPESCRIPT:
-        return Driver(name, ["node", str(build_typescript(checkout, scratch))], monotonic_clock_offset())
+        node = shutil.which("node", path=f"{INSTALLED / 'nodejs-22/bin'}:{os.environ['PATH']}") or "node"
+        return Driver(name, [node, str(build_typescript(checkout, scratch))], monotonic_clock_offset())
     if name == JAVA:
         return Driver(name, build_java(checkout, scratch / JAVA), monotonic_clock_offset())
     interpreter = INSTALLED / "python-gevent/bin/python" if name == GEVENT else Path(sys.executable)

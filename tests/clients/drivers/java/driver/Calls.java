@@ -52,7 +52,8 @@ final class Calls {
     Json run(Json r) throws Exception {
         String name = r.text("name");
         return switch (r.text("call")) {
-            case "get" -> Protocol.nullable("value", client.get(bytes(r, "key")).map(KeyValue::value).map(Protocol::fromBytes).orElse(null));
+            case "get" -> Protocol.nullable(
+                "value", client.get(bytes(r, "key")).map(KeyValue::value).map(Protocol::fromBytes).orElse(null));
             case "range" -> records(client.range(bytes(r, "prefix")).entries());
             case "put" -> Json.object("revision", client.put(bytes(r, "key"), bytes(r, "value"), writeOptions(r)));
             case "delete" -> Json.object("deleted", client.delete(bytes(r, "key"), writeOptions(r)));
@@ -79,10 +80,12 @@ final class Calls {
             case "read" -> read(r, find(r, "view", LiveView.class));
 
             case "join_pool" -> keep(r, joinPool(r));
-            case "register" -> keep(r, client.register(r.text("service"), Instance.of(r.text("instance"), r.text("address"), integer(r, "port"))));
+            case "register" -> keep(
+                r, client.register(r.text("service"), Instance.of(r.text("instance"), r.text("address"), integer(r, "port"))));
             case "once" -> {
                 Option.Once[] options = options(Option.Once[]::new, attempts(r));
-                yield Json.object("ran", client.once(name, r.text("slot"), run -> work(r, r.text("as"), run, run.attempt()), options));
+                yield Json.object(
+                    "ran", client.once(name, r.text("slot"), run -> work(r, r.text("as"), run, run.attempt()), options));
             }
             default -> {
                 runWithoutResult(r);
@@ -99,7 +102,8 @@ final class Calls {
             case "create_pool" -> client.createPool(r.text("name"), integer(r, "slots"));
             case "leave" -> find(r, "handle", AutoCloseable.class).close();
             case "set_health" ->
-                find(r, "handle", Registration.class).setHealth(Instance.Status.valueOf(r.text("health").toUpperCase(Locale.ROOT)), "");
+                find(r, "handle", Registration.class)
+                    .setHealth(Instance.Status.valueOf(r.text("health").toUpperCase(Locale.ROOT)), "");
             case "lead" -> await(client.lead(r.text("name"), lead -> work(r, as, lead, null), Option.value(as)));
             case "enqueue" -> client.queue(r.text("queue")).put(
                 r.text("payload"), options(Option.Enqueue[]::new, priority(r), Protocol.duration(r, "delay").map(Option::delay)));
@@ -152,7 +156,8 @@ final class Calls {
     }
 
     private static Compare expected(Json r) {
-        return r.has("expected") ? Compare.value(bytes(r, "key"), Compare.Is.EQUAL, bytes(r, "expected")) : Compare.absent(r.text("key"));
+        return r.has("expected")
+            ? Compare.value(bytes(r, "key"), Compare.Is.EQUAL, bytes(r, "expected")) : Compare.absent(r.text("key"));
     }
 
     private static Compare[] conditions(Json r) {
@@ -164,7 +169,8 @@ final class Calls {
     }
 
     private static Stream<List<Bytes>> pairs(Json r, String field) {
-        return r.list(field).stream().map(pair -> ((List<?>) pair.value()).stream().map(Json::new).map(Protocol::toBytes).toList());
+        return r.list(field).stream().map(
+            pair -> ((List<?>) pair.value()).stream().map(Json::new).map(Protocol::toBytes).toList());
     }
 
     private static Json records(List<KeyValue> entries) {

@@ -40,7 +40,8 @@ final class Holds {
             error = Protocol.describe(failure).text("error");
             throw failure;
         } finally {
-            Protocol.print(notice("stopped", name).with("cause", new Json(hold.lossCause().orElse(null)), "error", new Json(error)));
+            Protocol.print(
+                notice("stopped", name).with("cause", new Json(hold.lossCause().orElse(null)), "error", new Json(error)));
         }
         hold.check();
     }

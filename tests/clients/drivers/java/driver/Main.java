@@ -87,7 +87,9 @@ public final class Main {
             .lineage(request.text("lineage"))
             .onClusterChange(change -> Protocol.print(
                 Json.object("notice", "cluster_changed", "kind", change.kind().name().toLowerCase(Locale.ROOT))));
-        if (request.has("endpoints")) builder.endpoints(request.list("endpoints").stream().map(Json::value).toArray(String[]::new));
+        if (request.has("endpoints")) {
+            builder.endpoints(request.list("endpoints").stream().map(Json::value).toArray(String[]::new));
+        }
         client = builder.build();
         calls = new Calls(client);
     }

@@ -19,7 +19,10 @@ import oarlock.TakenException;
 import oarlock.UnknownOutcomeException;
 import oarlock.internal.Json;
 
-/** The lines that the driver reads and writes. It borrows the library's JSON class for them, and nothing else that is internal. */
+/**
+ * The lines that the driver reads and writes. It borrows the library's JSON class for them, and nothing else that is
+ * internal.
+ */
 final class Protocol {
     /** The driver's own exception, which work with {@code fail} throws. */
     static final class FailedException extends RuntimeException {
@@ -65,12 +68,15 @@ final class Protocol {
 
         Json fields = Json.object("error", ERROR_KINDS.get(type), "message", error.toString());
         if (error instanceof NotHeldException lost) return fields.with("cause", lost.lossCause());
-        if (error instanceof OarlockException own) return fields.with("code", own instanceof TakenException ? "TAKEN" : own.code());
+        if (error instanceof OarlockException own) {
+            return fields.with("code", own instanceof TakenException ? "TAKEN" : own.code());
+        }
         return fields;
     }
 
     static Optional<Duration> duration(Json request, String field) {
-        return Optional.ofNullable((Number) request.get(field).value()).map(seconds -> Duration.ofNanos((long) (seconds.doubleValue() * 1e9)));
+        return Optional.ofNullable((Number) request.get(field).value()).map(
+            seconds -> Duration.ofNanos((long) (seconds.doubleValue() * 1e9)));
     }
 
     static Bytes toBytes(Json field) {

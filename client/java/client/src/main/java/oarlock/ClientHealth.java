@@ -8,7 +8,10 @@ import java.util.List;
  * @param problems sentences about a session that is not valid, views that are old or stopped, and loops that have failed
  */
 public record ClientHealth(SessionState session, List<String> problems) {
-    /** The state of the session. It is {@code NONE} while the client needs none, and {@code UNCONFIRMED} if it may have expired. */
+    /**
+     * The state of the session. It is {@code NONE} while the client needs none, and {@code UNCONFIRMED} if it may have
+     * expired.
+     */
     public enum SessionState { NONE, OPENING, VALID, UNCONFIRMED, CLOSED }
 
     /** Returns true if there are no problems. */

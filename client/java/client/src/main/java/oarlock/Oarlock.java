@@ -49,7 +49,9 @@ public final class Oarlock implements AutoCloseable {
     private ClientState state;
 
     Oarlock(GivenSettings given) {
-        if (TestTarget.IS_ACTIVE && given.isFromEnvironment(System.getenv())) underTest = given.redirectedTo(TestTarget.NO_CLUSTER);
+        if (TestTarget.IS_ACTIVE && given.isFromEnvironment(System.getenv())) {
+            underTest = given.redirectedTo(TestTarget.NO_CLUSTER);
+        }
         state = new ClientState(underTest == null ? given.resolve(System.getenv()) : underTest.resolve(Map.of()), monitor);
     }
 
@@ -140,7 +142,8 @@ public final class Oarlock implements AutoCloseable {
 
     /** Writes a key if its last change has this revision; 0 means that it is absent. Returns false if not. */
     public boolean cas(String key, long modRevision, String value, Option.Write... options) {
-        return txn(Txn.when(Compare.modRevision(key, Compare.Is.EQUAL, modRevision)).then(Op.put(key, value)), options).succeeded();
+        return txn(Txn.when(Compare.modRevision(key, Compare.Is.EQUAL, modRevision)).then(Op.put(key, value)), options)
+            .succeeded();
     }
 
     /** Runs a transaction. */
@@ -265,7 +268,8 @@ public final class Oarlock implements AutoCloseable {
      * @param instance a name that stays the same after a restart
      */
     public PoolMember joinPool(String pool, String instance, Work<Hold, ?> work, Option.Join... options) {
-        return call(client -> new Membership(client, pool, instance, Objects.requireNonNull(work), CallOptions.of(options)).open());
+        return call(
+            client -> new Membership(client, pool, instance, Objects.requireNonNull(work), CallOptions.of(options)).open());
     }
 
     /** Loads the owners of a pool's shards, and keeps them current. */

@@ -23,7 +23,9 @@ public final class OarlockBuilder {
     public OarlockBuilder endpoints(String... endpoints) {
         String joined = endpoints == null ? null : String.join(",", endpoints);
         // A list that is empty by mistake must not lead to the cluster of the environment.
-        if (joined != null && joined.isBlank()) throw Errors.invalidSetting("endpoints is empty; leave it out to use OARLOCK_ENDPOINTS");
+        if (joined != null && joined.isBlank()) {
+            throw Errors.invalidSetting("endpoints is empty; leave it out to use OARLOCK_ENDPOINTS");
+        }
         return set(Setting.ENDPOINTS, joined);
     }
 

@@ -29,7 +29,10 @@ public interface QueueItem extends Hold, AutoCloseable {
     /** Sets the item aside as dead, even if it has attempts left. */
     void reject(String reason);
 
-    /** Gives the item back unless it has ended, which uses no attempt. After the client's timeout, that goes on in the background. */
+    /**
+     * Gives the item back unless it has ended, which uses no attempt. After the client's timeout, that goes on in the
+     * background.
+     */
     @Override
     void close();
 }

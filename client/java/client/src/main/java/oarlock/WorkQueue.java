@@ -33,17 +33,19 @@ public final class WorkQueue {
     public String put(Bytes payload, Option.Enqueue... options) {
         CallOptions given = CallOptions.of(options);
         long priority = Objects.requireNonNullElse(given.priority, DEFAULT_PRIORITY);
-        Json request = Json.object("path", path, "payload", Objects.requireNonNull(payload), "priority", priority, "delay_ms", given.delayMs);
+        Json request = Json.object(
+            "path", path, "payload", Objects.requireNonNull(payload), "priority", priority, "delay_ms", given.delayMs);
         return owner.call(client -> Keys.write(client.transport, "Queues/Put", request, given)).text("id");
     }
 
-    /** Waits for an item, also through outages. Throws a {@link ClosedException} at shutdown. Most programs want {@link #work}. */
+    /** Waits for an item, also through outages, until the client shuts down. Most programs want {@link #work}. */
     public QueueItem claim(Option.Claim... options) {
         return owner.call(client -> worker(client, options).claim());
     }
 
     /**
-     * Calls {@code work} for one item after the other, in a thread of its own. For several items at a time, call it several times.
+     * Calls {@code work} for one item after the other, in a thread of its own. For several items at a time, call it several
+     * times.
      *
      * <p>If the work returns, the item is complete. If it throws, the attempt has failed. During a shutdown, throw to give the
      * item back unfinished, which uses no attempt.

@@ -24,7 +24,8 @@ final class ClaimedItem extends SessionHold implements QueueItem {
     private boolean isFinished;
 
     ClaimedItem(Session session, QueueWorker worker, Json fields) {
-        super(session, new Guard(Guard.Kind.KEY, "", fields.bytes("claim_key").toString(), fields.number("token")), session.client.stopping);
+        super(session, new Guard(Guard.Kind.KEY, "", fields.bytes("claim_key").toString(), fields.number("token")),
+            session.client.stopping);
         this.worker = worker;
         this.fields = fields;
     }
@@ -46,7 +47,8 @@ final class ClaimedItem extends SessionHold implements QueueItem {
 
     @Override
     public void complete(Op... operations) {
-        monitor.run(() -> finish(Json.object("complete", Json.object("ops", worker.encodeOperations.apply(List.of(operations))))));
+        monitor.run(
+            () -> finish(Json.object("complete", Json.object("ops", worker.encodeOperations.apply(List.of(operations))))));
     }
 
     @Override
@@ -72,7 +74,8 @@ final class ClaimedItem extends SessionHold implements QueueItem {
     }
 
     Json failure(String reason) {
-        return Json.object("fail", Json.object("reason", wellFormed(reason), "pause_ms", worker.pauseMs, "attempts", worker.attempts));
+        return Json.object(
+            "fail", Json.object("reason", wellFormed(reason), "pause_ms", worker.pauseMs, "attempts", worker.attempts));
     }
 
     /** Ends the claim in the background, unless it has ended. */

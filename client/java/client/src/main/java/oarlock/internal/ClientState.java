@@ -145,7 +145,10 @@ public final class ClientState {
         return outcome;
     }
 
-    /** Runs the loop of a leader or a worker in a thread of its own. The loop's signal is raised at shutdown, or by the future. */
+    /**
+     * Runs the loop of a leader or a worker in a thread of its own. The loop's signal is raised at shutdown, or by the
+     * future.
+     */
     CompletableFuture<Void> startLoop(String title, Consumer<Signal> loop) {
         failures.remove(title);
         Signal end = Signal.any(stopping);
@@ -172,7 +175,9 @@ public final class ClientState {
 
     /** Refuses a second object for one thing, which the cluster could not tell apart. Returns the action that frees it. */
     Runnable reserve(String description) {
-        if (!reserved.add(description)) throw new InvalidException("this client already has " + description + "; close that first", "");
+        if (!reserved.add(description)) {
+            throw new InvalidException("this client already has " + description + "; close that first", "");
+        }
         return () -> reserved.remove(description);
     }
 

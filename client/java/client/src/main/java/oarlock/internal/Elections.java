@@ -48,8 +48,8 @@ public final class Elections {
                 // After a long term, an error is no repetition of the one before.
                 if (now() - electedAt >= LONGEST_PAUSE_MS) pauseMs = 0;
                 pauseMs = Math.min(Math.max(2 * pauseMs, FIRST_PAUSE_MS), LONGEST_PAUSE_MS);
-                client.log.warn(
-                    "the lead of " + request.name() + ": " + error.getMessage() + "; campaigning again in " + pauseMs + " ms", error);
+                String message = "the lead of " + request.name() + ": " + error.getMessage();
+                client.log.warn(message + "; campaigning again in " + pauseMs + " ms", error);
             }
             client.monitor.sleep(pauseMs, end);
         }

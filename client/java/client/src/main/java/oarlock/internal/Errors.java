@@ -72,7 +72,8 @@ public final class Errors {
     /** Returns true if the same request may succeed a moment later, at this member or another. */
     public static boolean isTemporary(OarlockException error) {
         // Space becomes free only when an operator frees some.
-        return error instanceof UnknownOutcomeException || error instanceof NotProposedException && !error.code().equals("NO_SPACE");
+        return error instanceof UnknownOutcomeException
+            || error instanceof NotProposedException && !error.code().equals("NO_SPACE");
     }
 
     /** Returns true if a loop should simply try again, if need be under a new session. */
@@ -87,7 +88,8 @@ public final class Errors {
 
     /** Returns true if only a change of the program helps. An operator can repair a login, a permission or a release. */
     public static boolean isMistake(OarlockException error) {
-        return error.code().equals("INVALID_ARGUMENT") || error.code().equals("TOO_LARGE") || error.reason().equals("BAD_REQUEST");
+        return error.code().equals("INVALID_ARGUMENT") || error.code().equals("TOO_LARGE")
+            || error.reason().equals("BAD_REQUEST");
     }
 
     public static InvalidException invalidArgument(String message) {

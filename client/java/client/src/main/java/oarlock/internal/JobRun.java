@@ -26,21 +26,23 @@ public final class JobRun {
         this.client = client;
         this.options = options;
         name = job + "/" + slot;
-        fields = Json.object("name", name, "attempts", options.attempts, "keep_ms", options.keepMs, "expect_every_ms", options.expectEveryMs);
+        fields = Json.object(
+            "name", name, "attempts", options.attempts, "keep_ms", options.keepMs, "expect_every_ms", options.expectEveryMs);
     }
 
     /** Returns false if the run was done before. */
     public <E extends Exception> boolean run(Work<Run, E> work) throws E {
         if (isDone()) return false;
+        LockRequest request = LockRequest.mutex("/oarlock/once/" + name, options);
         while (true) {
-            try (HeldLock lock = new Acquisition(client, LockRequest.mutex("/oarlock/once/" + name, options), client.stopping).run()) {
+            try (HeldLock lock = new Acquisition(client, request, client.stopping).run()) {
                 Json run = Json.object("run", fields.with("token", lock.guard().token()));
                 Json begun = begin(lock, run);
                 if (begun == null) continue;
                 if (begun.text("decision").equals("DONE")) return false;
                 if (!begun.text("decision").equals("RUN")) {
-                    throw new ExhaustedException(
-                        name + " has not succeeded, and no attempt is left. To run it again, delete the key " + lock.name(), "EXHAUSTED");
+                    String advice = "To run it again, delete the key " + lock.name();
+                    throw new ExhaustedException(name + " has not succeeded, and no attempt is left. " + advice, "EXHAUSTED");
                 }
 
                 lock.beginAttempt((int) begun.number("attempt"));

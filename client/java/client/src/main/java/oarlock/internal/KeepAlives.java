@@ -49,7 +49,8 @@ final class KeepAlives {
             long due = Math.max(Math.max(startedAt + retryMs, confirmedAt + timeoutMs / 3), now());
             monitor.sleep(due - now(), session.ended);
             if (now() - due > timeoutMs / 6) {
-                session.client.log.warn("a keep-alive starts " + (now() - due) + " ms late: the JVM was paused, or lacks processor time");
+                session.client.log.warn(
+                    "a keep-alive starts " + (now() - due) + " ms late: the JVM was paused, or lacks processor time");
             }
         }
         if (ownLink != null) ownLink.connection.destroy();

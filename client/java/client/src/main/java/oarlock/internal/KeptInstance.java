@@ -64,7 +64,9 @@ public final class KeptInstance extends KeptRecord<Instance> implements Registra
         if (!last.status().equals(REPLACED)) return;
         // If the program hears of it, the instance must not return later.
         if (isAwaited) throw giveUp("another process has taken over " + description, "KEY_EXISTS");
-        if (!wasReplaced) client.log.warn("another process has registered " + description + "; this one returns when the name is free");
+        if (!wasReplaced) {
+            client.log.warn("another process has registered " + description + "; this one returns when the name is free");
+        }
     }
 
     @Override

@@ -109,7 +109,9 @@ abstract class KeptRecord<T> {
             }
         }
         failWaiters(ended.reason());
-        if (lastSession != null && !client.closed.isRaised()) lastSession.insist("remove " + description, () -> remove(lastSession));
+        if (lastSession != null && !client.closed.isRaised()) {
+            lastSession.insist("remove " + description, () -> remove(lastSession));
+        }
     }
 
     private void step(Session session) {

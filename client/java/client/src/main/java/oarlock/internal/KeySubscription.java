@@ -25,7 +25,8 @@ public final class KeySubscription extends ResumingSubscription<List<Change>> {
         Json range = options.isExact ? Keys.single(prefix) : Keys.prefix(prefix);
         // The stream opens when the program reads it. A write before that must not be missed.
         Json firstKey = Json.object("range", range, "limit", 1, "keys_only", true);
-        long after = options.after != null ? options.after : client.transport.read("Kv/Range", firstKey, new CallSettings()).revision();
+        long after =
+            options.after != null ? options.after : client.transport.read("Kv/Range", firstKey, new CallSettings()).revision();
         return new KeySubscription(client, Json.object("range", range, "want_previous", options.wantsPrevious), after);
     }
 
@@ -36,7 +37,8 @@ public final class KeySubscription extends ResumingSubscription<List<Change>> {
 
     @Override
     void restart() {
-        throw new CompactedException("the cluster was restored or replaced; read the keys again, and watch from there", "COMPACTED");
+        throw new CompactedException(
+            "the cluster was restored or replaced; read the keys again, and watch from there", "COMPACTED");
     }
 
     @Override

@@ -44,7 +44,8 @@ public final class Keys {
         int length = end.length;
         while (length > 0 && end[length - 1] == (byte) 0xff) length--;
         if (length > 0) end[length - 1]++;
-        return Json.object("key", end.length > 0 ? prefix : ZERO, "range_end", length > 0 ? Bytes.of(Arrays.copyOf(end, length)) : ZERO);
+        return Json.object(
+            "key", end.length > 0 ? prefix : ZERO, "range_end", length > 0 ? Bytes.of(Arrays.copyOf(end, length)) : ZERO);
     }
 
     public static Json prefixToDelete(String prefix) {
@@ -69,13 +70,16 @@ public final class Keys {
             List<KeyValue> entries = new ArrayList<>();
             Json last = null;
             try (Exchange pages = attempt.openStream("Kv/RangeStream", request)) {
-                for (Json page = pages.nextMessage(attempt.timeoutMs); page != null; page = pages.nextMessage(Follower.SILENCE_MS)) {
+                Json page = pages.nextMessage(attempt.timeoutMs);
+                for (; page != null; page = pages.nextMessage(Follower.SILENCE_MS)) {
                     for (Json record : page.list("records")) entries.add(parse(record));
                     last = page;
                 }
             }
 
-            if (last == null || last.flag("more") && entries.size() != options.limit) throw Errors.unknown("a range has ended early");
+            if (last == null || last.flag("more") && entries.size() != options.limit) {
+                throw Errors.unknown("a range has ended early");
+            }
             transport.noteSuccess(attempt.link, last);
             return new KeyValues(List.copyOf(entries), last.revision());
         });

@@ -176,7 +176,8 @@ public final class Membership implements PoolMember {
             client.work.end();
         }
         // The stream stays open until here, so that work which is finishing still learns of a loss.
-        monitor.await(() -> runners.values().stream().noneMatch(ShardRunner::isWorking), FOREVER, changed, client.transport.closed);
+        monitor.await(
+            () -> runners.values().stream().noneMatch(ShardRunner::isWorking), FOREVER, changed, client.transport.closed);
         unfollowed.raise(stopped.reason());
 
         // A Join without an outcome could otherwise arrive after Leave.

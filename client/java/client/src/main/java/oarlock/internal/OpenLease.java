@@ -27,7 +27,9 @@ final class OpenLease implements Lease {
     public void revoke() {
         Json request = Json.object("session", opened.text("session"), "secret", opened.text("secret"));
         CallSettings call = new CallSettings().check(used -> {
-            if (!used.hasSameDataAs(generation)) throw new RejectedException("the cluster was replaced", Errors.SESSION_NOT_FOUND);
+            if (!used.hasSameDataAs(generation)) {
+                throw new RejectedException("the cluster was replaced", Errors.SESSION_NOT_FOUND);
+            }
         });
         try {
             client.monitor.run(() -> client.transport.repeatable("Sessions/Close", request, call));

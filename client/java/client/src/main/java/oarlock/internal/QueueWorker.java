@@ -85,7 +85,8 @@ public final class QueueWorker {
                 client.cleanups.end();
             }
             while (!mayBeFree) {
-                mayBeFree = client.transport.repeatable("Queues/Wait", wait, new CallSettings().until(signal).longPoll()).flag("ready");
+                mayBeFree =
+                    client.transport.repeatable("Queues/Wait", wait, new CallSettings().until(signal).longPoll()).flag("ready");
             }
         }
     }
@@ -125,7 +126,8 @@ public final class QueueWorker {
         } catch (Exception | Error error) {
             // Deployments must not set an item aside.
             if (!client.stopping.isRaised()) {
-                client.log.warn("attempt " + item.attempt() + " of item " + item.id() + " in " + path + " has failed: " + error, error);
+                client.log.warn(
+                    "attempt " + item.attempt() + " of item " + item.id() + " in " + path + " has failed: " + error, error);
                 ending = item.failure(error.toString());
             }
         } finally {

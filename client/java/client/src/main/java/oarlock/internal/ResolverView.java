@@ -52,7 +52,8 @@ public final class ResolverView extends CacheView implements Resolver {
             return Optional.of(new Instance(
                 instance, field(record, "address", String.class, ""), field(record, "port", Integer.class, 0),
                 table(record, "ports", Integer.class), field(record, "zone", String.class, ""),
-                field(record, "weight", Integer.class, 100), record.list("tags").stream().map(tag -> (String) tag.value()).toList(),
+                field(record, "weight", Integer.class, 100),
+                record.list("tags").stream().map(tag -> (String) tag.value()).toList(),
                 table(record, "metadata", String.class),
                 Instance.Status.valueOf(field(record, "health", String.class, "passing").toUpperCase(Locale.ROOT)),
                 field(record, "health_reason", String.class, "")));

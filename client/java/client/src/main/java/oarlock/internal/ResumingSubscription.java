@@ -22,7 +22,8 @@ abstract class ResumingSubscription<T> implements Subscription<T> {
     ResumingSubscription(ClientState client, String method) {
         monitor = client.monitor;
         closed = Signal.any(client.closed);
-        stream = new Follower(client.transport, method, new CallSettings().until(closed), this::request).onNewGeneration(this::restart);
+        stream = new Follower(client.transport, method, new CallSettings().until(closed), this::request);
+        stream.onNewGeneration(this::restart);
     }
 
     /** Returns the request with which the stream begins or resumes. */

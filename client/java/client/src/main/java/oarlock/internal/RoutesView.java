@@ -36,7 +36,8 @@ public final class RoutesView extends View implements Routes {
     public Optional<Owner> owner(String shard) {
         return read(() -> Optional.ofNullable(shards.get(Bytes.of(shard))).filter(route -> route.has("instance")).map(route -> {
             Json member = members.getOrDefault(route.bytes("instance"), Json.EMPTY);
-            return new Owner(route.bytes("instance").toString(), member.text("address"), member.text("zone"), route.number("epoch"));
+            return new Owner(
+                route.bytes("instance").toString(), member.text("address"), member.text("zone"), route.number("epoch"));
         }));
     }
 

@@ -52,7 +52,8 @@ final class Session {
         // If a response is lost, its session owns nothing and expires.
         AtomicReference<Generation> generation = new AtomicReference<>();
         CallSettings call = new CallSettings().until(client.closed).check(generation::set);
-        Json opened = client.transport.repeatable("Sessions/Open", Json.object("timeout_ms", client.settings.sessionTimeoutMs()), call);
+        Json opened =
+            client.transport.repeatable("Sessions/Open", Json.object("timeout_ms", client.settings.sessionTimeoutMs()), call);
 
         Session session = new Session(client, generation.get(), opened);
         client.monitor.spawn(session::reportLosses);

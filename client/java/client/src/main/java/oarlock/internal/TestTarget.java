@@ -34,7 +34,8 @@ public final class TestTarget {
     public static synchronized ClientState redirect(ClientState present, GivenSettings given) {
         String newest = CLUSTERS.keySet().stream().reduce((earlier, later) -> later).orElseThrow(() -> Errors.invalidSetting(
             "oarlock-junit is on the class path, so this client does not use the cluster that the environment names. Add "
-            + "@ExtendWith(OarlockExtension.class) to the test, give the client endpoints of its own, or give that artifact the scope test"));
+            + "@ExtendWith(OarlockExtension.class) to the test, give the client endpoints of its own, "
+            + "or give that artifact the scope test"));
         if (CLUSTERS.get(newest).contains(present)) return present;
 
         present.abandon();

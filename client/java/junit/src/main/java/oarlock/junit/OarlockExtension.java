@@ -19,7 +19,10 @@ import org.junit.jupiter.api.extension.ParameterResolver;
 public final class OarlockExtension implements BeforeAllCallback, AfterAllCallback, AfterEachCallback, ParameterResolver {
     private static final ExtensionContext.Namespace NAMESPACE = ExtensionContext.Namespace.create(OarlockExtension.class);
 
-    /** The things that end with one class or one test. A store would also return those of its parents, so each has its own key. */
+    /**
+     * The things that end with one class or one test. A store would also return those of its parents, so each has its own
+     * key.
+     */
     private record Cleanups(Deque<Runnable> steps) {}
 
     @Override

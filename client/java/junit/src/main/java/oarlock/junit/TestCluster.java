@@ -58,7 +58,8 @@ public final class TestCluster implements AutoCloseable {
             ProcessBuilder command = new ProcessBuilder(program, "dev", "--nodes=1", "--port=0");
             command.environment().keySet().removeIf(name -> name.startsWith("OARLOCK_"));
             command.environment().putAll(Map.of("TMPDIR", folder.toString(), "OARLOCK_CONFIG", "/dev/null"));
-            cluster = new TestCluster(folder, command.redirectErrorStream(true).redirectOutput(folder.resolve("log").toFile()).start());
+            cluster =
+                new TestCluster(folder, command.redirectErrorStream(true).redirectOutput(folder.resolve("log").toFile()).start());
         } catch (IOException error) {
             throw new UncheckedIOException("cannot start " + program + "; install Oarlock, or add it to the PATH", error);
         }
@@ -81,7 +82,9 @@ public final class TestCluster implements AutoCloseable {
     public void revoke(String name) {
         Supplier<List<Json>> holders = () -> operator.monitor.call(() -> Elections.holders(operator.transport, name));
         waitUntil("a holder of " + name, () -> !holders.get().isEmpty());
-        for (Json holder : holders.get()) write("Locks/Revoke", Json.object("name", Bytes.of(name), "claim", holder.get("claim")));
+        for (Json holder : holders.get()) {
+            write("Locks/Revoke", Json.object("name", Bytes.of(name), "claim", holder.get("claim")));
+        }
     }
 
     /** Waits until a shard has an owner, and takes it away. The cause is {@code forced}, and the pool assigns it again. */
@@ -116,7 +119,8 @@ public final class TestCluster implements AutoCloseable {
         GivenSettings settings = new GivenSettings().redirectedTo(endpoint);
         settings.timeoutMs = TIMEOUT.toMillis();
         operator = new ClientState(settings.resolve(Map.of()), new Monitor());
-        operator.monitor.run(() -> Keys.read(operator.transport, Json.object("range", Keys.single(Bytes.of("/"))), new CallOptions()));
+        operator.monitor.run(
+            () -> Keys.read(operator.transport, Json.object("range", Keys.single(Bytes.of("/"))), new CallOptions()));
         TestTarget.add(endpoint);
     }
 

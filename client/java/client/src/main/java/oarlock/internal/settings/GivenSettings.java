@@ -73,7 +73,8 @@ public final class GivenSettings {
         String text = ClusterSettings.readText(path, "settings file");
         Optional<ClusterSettings> listed;
         try {
-            listed = new SettingsFile(path, text).choose(given.get(Setting.ENDPOINTS), name.isEmpty() ? null : name, hasOwnContext);
+            listed =
+                new SettingsFile(path, text).choose(given.get(Setting.ENDPOINTS), name.isEmpty() ? null : name, hasOwnContext);
         } catch (InvalidException error) {
             throw Errors.invalidSetting(path + ": " + error.getMessage());
         }

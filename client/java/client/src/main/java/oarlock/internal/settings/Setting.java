@@ -4,7 +4,8 @@ import java.util.Locale;
 
 /** The settings of one cluster. Each has the same name in the variables, in the settings file and in Spring's properties. */
 public enum Setting {
-    ENDPOINTS, LINEAGE, CACERT, CERT, CERT_KEY, INSECURE_SKIP_TLS_VERIFY, USER, PASSWORD, PASSWORD_FILE, AUTH_JWT_TOKEN, TOKEN_FILE;
+    ENDPOINTS, LINEAGE, CACERT, CERT, CERT_KEY, INSECURE_SKIP_TLS_VERIFY,
+    USER, PASSWORD, PASSWORD_FILE, AUTH_JWT_TOKEN, TOKEN_FILE;
 
     String variable() {
         return "OARLOCK_" + name();

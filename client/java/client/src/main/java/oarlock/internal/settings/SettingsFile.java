@@ -38,7 +38,8 @@ final class SettingsFile {
         Map<String, Object> outside = new HashMap<>(file.toMap());
         Object sections = Objects.requireNonNullElse(outside.remove("contexts"), Toml.parse(""));
         Object name = Objects.requireNonNullElse(outside.remove("context"), "");
-        boolean isWellFormed = sections instanceof TomlTable all && all.toMap().values().stream().allMatch(TomlTable.class::isInstance);
+        boolean isWellFormed =
+            sections instanceof TomlTable all && all.toMap().values().stream().allMatch(TomlTable.class::isInstance);
         if (!isWellFormed || !(name instanceof String)) {
             throw Errors.invalidSetting("begin each context with [contexts.NAME], and name the default as context = \"NAME\"");
         }

@@ -41,8 +41,9 @@ public final class Tls {
             return builder.build();
         } catch (IllegalArgumentException | SSLException error) {
             throw Errors.invalidSetting(
-                "cannot use the certificate " + cluster.get(Setting.CERT) + " with the key " + cluster.get(Setting.CERT_KEY) + ": "
-                + error.getMessage() + " The key must begin with BEGIN PRIVATE KEY; `openssl pkcs8 -topk8 -nocrypt` converts it");
+                "cannot use the certificate " + cluster.get(Setting.CERT) + " with the key " + cluster.get(Setting.CERT_KEY)
+                + ": " + error.getMessage()
+                + " The key must begin with BEGIN PRIVATE KEY; `openssl pkcs8 -topk8 -nocrypt` converts it");
         }
     }
 

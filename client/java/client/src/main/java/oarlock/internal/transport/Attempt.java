@@ -20,7 +20,8 @@ public final class Attempt {
         this.timeoutMs = timeoutMs;
         this.settings = settings;
         // With this header, any other cluster refuses the request, for example behind a load balancer.
-        headers.put("grpc-metadata-oarlock-cluster", link.identity.lineage() + "/" + Long.toUnsignedString(link.identity.clusterId()));
+        headers.put(
+            "grpc-metadata-oarlock-cluster", link.identity.lineage() + "/" + Long.toUnsignedString(link.identity.clusterId()));
         if (!token.isEmpty()) headers.put("authorization", token);
         if (settings.detectsReuse) headers.put("grpc-metadata-oarlock-detect-reuse", "true");
     }

@@ -85,7 +85,8 @@ public final class Connector {
     }
 
     public boolean isUsable(Link link) {
-        return link.connection.isOpen() && link.generation == generation && link.identity.clusterId() == binding.own().clusterId();
+        return link.connection.isOpen() && link.generation == generation
+            && link.identity.clusterId() == binding.own().clusterId();
     }
 
     /** Opens a second link to the current endpoint. The caller must close it. */
@@ -201,7 +202,9 @@ public final class Connector {
         Candidate chosen = binding.choose(answers, now()).map(ClusterBinding.Choice::candidate).orElse(null);
         // The order of the endpoints is the program's preference.
         for (Candidate answer : answers) {
-            if (answer.endpoint().equals(preferred) && binding.check(answer.identity()) == ClusterBinding.Verdict.USE) chosen = answer;
+            if (answer.endpoint().equals(preferred) && binding.check(answer.identity()) == ClusterBinding.Verdict.USE) {
+                chosen = answer;
+            }
         }
         survey.end(chosen);
         if (answers.isEmpty()) throw survey.failures.get(preferred);

@@ -93,7 +93,9 @@ public final class Exchange implements AutoCloseable {
         }
         if (lines.isEmpty()) {
             throwIfLost();
-            if (!Responses.isSuccess(headers) || rest.size() > 0) Responses.parse(connection.endpoint, headers, rest.toByteArray());
+            if (!Responses.isSuccess(headers) || rest.size() > 0) {
+                Responses.parse(connection.endpoint, headers, rest.toByteArray());
+            }
             return null;
         }
 

@@ -4,7 +4,10 @@ import static oarlock.internal.Clock.now;
 
 import oarlock.internal.Json;
 
-/** The time between two recoveries or replacements of the cluster. Its revisions, sessions and log times mean nothing in another. */
+/**
+ * The time between two recoveries or replacements of the cluster. Its revisions, sessions and log times mean nothing in
+ * another.
+ */
 public final class Generation {
     /** True once a member has confirmed the release level, which then never falls. */
     boolean hasReleaseLevel;

@@ -29,6 +29,7 @@ record Identity(String lineage, long origin, long timeline, long clusterId, long
 
     @Override
     public String toString() {
-        return "lineage " + (lineage.isEmpty() ? "none" : lineage) + ", origin " + Long.toHexString(origin) + ", timeline " + timeline;
+        return "lineage " + (lineage.isEmpty() ? "none" : lineage) + ", origin " + Long.toHexString(origin) + ", timeline "
+            + timeline;
     }
 }

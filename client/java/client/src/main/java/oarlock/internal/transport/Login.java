@@ -100,7 +100,8 @@ public final class Login {
         String password = transport.monitor.outside(() -> cluster.secret(Setting.PASSWORD, Setting.PASSWORD_FILE));
         CallSettings call = new CallSettings().extraMs(Connector.FIRST_ATTEMPT_MS);
         call.isAnonymous = true;
-        Json response = transport.repeatable("Auth/Login", Json.object("name", cluster.get(Setting.USER), "password", password), call);
+        Json response =
+            transport.repeatable("Auth/Login", Json.object("name", cluster.get(Setting.USER), "password", password), call);
 
         // The token is empty while authentication is off.
         current = response.has("token") ? parseToken(response.text("token")) : PENDING;

@@ -86,7 +86,8 @@ public final class Transport {
     private void discover() {
         Generation generation = connector.generation();
         try {
-            Json members = read("Cluster/ListMembers", Json.EMPTY, STALE, new CallSettings().extraMs(CallSettings.BACKGROUND_EXTRA_MS));
+            Json members =
+                read("Cluster/ListMembers", Json.EMPTY, STALE, new CallSettings().extraMs(CallSettings.BACKGROUND_EXTRA_MS));
             if (generation == connector.generation()) connector.members.learn(members);
             returnToOwnSite();
         } catch (OarlockException error) {
@@ -101,7 +102,8 @@ public final class Transport {
             try {
                 link = connector.openLink(endpoint, Connector.FIRST_ATTEMPT_MS);
                 // A linearizable read shows that the member reaches its leader.
-                new Attempt(link, login.token(), Connector.FIRST_ATTEMPT_MS, new CallSettings()).send("Cluster/ListMembers", Json.EMPTY);
+                new Attempt(link, login.token(), Connector.FIRST_ATTEMPT_MS, new CallSettings()).send(
+                    "Cluster/ListMembers", Json.EMPTY);
                 connector.moveTo(link);
                 return;
             } catch (OarlockException error) {
