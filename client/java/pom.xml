@@ -103,6 +103,7 @@
             </configuration>
             <executions>
               <execution>
+                <phase>validate</phase>
                 <goals><goal>check</goal></goals>
               </execution>
             </executions>

@@ -199,7 +199,7 @@ public final class ClientState {
     private Session openSession() {
         current = Session.open(this);
         if (closed.isRaised()) current.end("closed");
-        else if (current.generation != transport.connector.generation()) current.end("expired");
+        if (current.generation != transport.connector.generation()) current.end("expired");
         return current;
     }
 

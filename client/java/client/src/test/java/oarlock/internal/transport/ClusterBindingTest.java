@@ -32,9 +32,13 @@ class ClusterBindingTest {
         ClusterBinding binding = new ClusterBinding((int) vector.number("given"), (String) vector.get("pinned").value());
         for (Json step : vector.list("steps")) {
             long time = step.get("at").value() instanceof Number seconds ? Math.round(1000 * seconds.doubleValue()) : 0;
-            if (step.flag("failure")) binding.noteFailure(time);
-            else if (step.has("check")) assertEquals(step.text("expect"), word(binding.check(identity(step.text("check")))));
-            else assertEquals(step.text("expect") + " " + step.text("member"), survey(binding, step, time), step::toString);
+            if (step.flag("failure")) {
+                binding.noteFailure(time);
+            } else if (step.has("check")) {
+                assertEquals(step.text("expect"), word(binding.check(identity(step.text("check")))));
+            } else {
+                assertEquals(step.text("expect") + " " + step.text("member"), survey(binding, step, time), step::toString);
+            }
         }
     }
 
