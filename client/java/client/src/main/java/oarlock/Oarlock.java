@@ -350,7 +350,8 @@ public final class Oarlock implements AutoCloseable {
     private ClientState enter() {
         if (Thread.currentThread().isInterrupted()) throw new CallInterruptedException();
         if (underTest != null) state = TestTarget.redirect(state, underTest);
-        state.closed.throwIfRaised();
+        // A new exception has the stack trace of this call.
+        if (state.closed.isRaised()) throw new ClosedException(state.closed.reason().getMessage());
         return state;
     }
 
