@@ -136,7 +136,13 @@ export class Client implements AsyncDisposable {
    * or repeats, and throws a `CompactedError` if it cannot.
    */
   watch(prefix: Data, options: WatchOptions = {}): AsyncGenerator<Change[], void> {
-    return this.#stream(options, (transport, signal) => watchKeys(transport, prefix, options, signal));
+    // The stream opens at its first `next()`. By then, `after` may be a revision of a cluster that has been replaced.
+    const { connector } = this.#runtime.transport;
+    const present = connector.generation;
+    return this.#stream(options, (transport, signal) => {
+      const generation = transport.connector === connector ? present : undefined;
+      return watchKeys(transport, prefix, options, { signal, generation });
+    });
   }
 
   /** Loads the keys with a prefix, and keeps them current. */

@@ -4,7 +4,7 @@ from members import Member
 from suite.actor import Actor
 from suite.catalog import Sharing, scenario
 from suite.clusters import Cluster, SingleMember
-from suite.drivers import RUST
+from suite.drivers import JAVA, RUST, TYPESCRIPT
 from suite.neighborhoods import TwoSites, WithLookalikes
 from suite.play import Play, encode
 from suite.trace import eventually, expect
@@ -173,6 +173,21 @@ async def expect_open_write_to_end_unknown(play: Play, successor: Cluster, chang
 @scenario(WithLookalikes)
 async def open_write_ends_unknown_after_a_replacement(play: Play) -> None:
     await expect_open_write_to_end_unknown(play, play.cluster_as(WithLookalikes).foreign, "replacement")
+
+
+@scenario(WithLookalikes, drivers=(TYPESCRIPT, JAVA))
+async def unread_watch_does_not_begin_in_a_replacement(play: Play) -> None:
+    """These libraries open the stream only when the program reads it."""
+    play.allowed_changes = {"replacement"}
+    a = await play.actor("a")
+    written = await a.put("/start", "").returns()
+    await a.call("watch", "changes", prefix="/watched", after=written["revision"]).returns()
+    a.network.refuse()
+    a.network.redirect(play.cluster_as(WithLookalikes).foreign.only_member)
+    await a.network.heal()
+
+    await a.next("changes").fails("Rejected", code="COMPACTED")
+    await a.changes_cluster("replacement")
 
 
 @scenario(WithLookalikes, is_slow=True)

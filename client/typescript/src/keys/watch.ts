@@ -4,6 +4,7 @@ import type { SignalOptions } from "../call-options.js";
 import { CompactedError } from "../errors.js";
 import type { WatchEvent, WatchFrame } from "../messages.js";
 import { follow } from "../transport/follow.js";
+import type { Generation } from "../transport/generation.js";
 import type { Transport } from "../transport/transport.js";
 import { type Data, integer, keyRange, prefixRange, toBigInt } from "../wire.js";
 import { type Entry, parseEntry } from "./entry.js";
@@ -46,7 +47,12 @@ export class WatchPosition {
   }
 }
 
-export async function* watchKeys(transport: Transport, prefix: Data, options: WatchOptions, signal: AbortSignal) {
+export async function* watchKeys(
+  transport: Transport,
+  prefix: Data,
+  options: WatchOptions,
+  { signal, generation }: { signal: AbortSignal; generation?: Generation },
+) {
   const target = { range: options.exact ? keyRange(prefix) : prefixRange(prefix), want_previous: options.previous };
   const position = new WatchPosition(options.after === undefined ? 0n : BigInt(integer("after", options.after)) + 1n);
   const restart = () => {
@@ -57,7 +63,8 @@ export async function* watchKeys(transport: Transport, prefix: Data, options: Wa
     );
   };
 
-  const messages = follow(transport, "Watch/Watch", { signal, restart, request: () => position.request(target) });
+  const request = () => position.request(target);
+  const messages = follow(transport, "Watch/Watch", { signal, generation, restart, request });
   for await (const { frame = {} } of messages) {
     position.advance(frame);
     for (const changes of byRevision(frame.events?.events ?? [])) {

@@ -4,7 +4,7 @@ import { lookup } from "node:dns";
 import * as http2 from "node:http2";
 import { isIP, type LookupFunction, connect as connectTcp, type Socket } from "node:net";
 import { clearTimeout, setImmediate, setTimeout } from "node:timers";
-import { connect as connectTls } from "node:tls";
+import { connect as connectTls, type SecureContext } from "node:tls";
 
 import { now } from "../clock.js";
 import { messageOf, NotProposedError, OarlockError, UnknownOutcomeError } from "../errors.js";
@@ -206,8 +206,17 @@ function openSocket(endpoint: Endpoint, settings: Settings, lookup: LookupFuncti
   return connectTls({
     ...target,
     servername: isIP(host) ? undefined : host,
-    secureContext: loadTls(settings),
+    secureContext: reloadTls(settings),
     rejectUnauthorized: !settings.insecureSkipTlsVerify,
     ALPNProtocols: ["h2"],
   });
+}
+
+/** Loads files that were valid when the client was created. A failure may pass, so it must not end views and watches. */
+function reloadTls(settings: Settings): SecureContext {
+  try {
+    return loadTls(settings);
+  } catch (error) {
+    throw new NotProposedError(messageOf(error), "UNAVAILABLE");
+  }
 }

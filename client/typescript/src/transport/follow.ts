@@ -15,6 +15,8 @@ export interface StreamSettings extends Pick<CallSettings, "check"> {
   request: () => object | Promise<object>;
   /** Forgets the position after a recovery or a replacement, or throws if the stream cannot go on. */
   restart?: () => void;
+  /** The generation to which the first position belongs; by default that of the first attempt. */
+  generation?: Generation;
   /** Time without a message after which the member counts as failed. */
   silenceMs?: number;
 }
@@ -26,9 +28,8 @@ export const SILENCE_MS = 5000;
 export async function* follow<M extends Method>(
   transport: Transport,
   method: M,
-  { signal, check, request, restart, silenceMs = SILENCE_MS }: StreamSettings,
+  { signal, check, request, restart, generation, silenceMs = SILENCE_MS }: StreamSettings,
 ): AsyncGenerator<ResponseOf<M>, never> {
-  let generation: Generation | undefined;
   const open = async ({ link, headers, timeoutMs }: Attempt) => {
     if (generation && generation !== link.generation) restart?.();
     generation = link.generation;

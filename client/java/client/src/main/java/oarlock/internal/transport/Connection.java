@@ -3,6 +3,7 @@ package oarlock.internal.transport;
 import io.netty.bootstrap.Bootstrap;
 import io.netty.buffer.UnpooledByteBufAllocator;
 import io.netty.channel.Channel;
+import io.netty.channel.ChannelException;
 import io.netty.channel.ChannelFuture;
 import io.netty.channel.ChannelHandlerContext;
 import io.netty.channel.ChannelInboundHandlerAdapter;
@@ -74,7 +75,8 @@ public final class Connection {
         var streams = new Http2MultiplexHandler(new ChannelInboundHandlerAdapter());
         var encryption = tls == null ? null : tls.newHandler(UnpooledByteBufAllocator.DEFAULT, endpoint.host(), endpoint.port());
 
-        ChannelFuture connecting = new Bootstrap().group(LOOP).channelFactory(NioSocketChannel::new)
+        channel = openSocket();
+        ChannelFuture connecting = new Bootstrap().group(LOOP).channelFactory(() -> channel)
             .option(ChannelOption.ALLOCATOR, new UnpooledByteBufAllocator(false))
             .handler(new ChannelInitializer<>() {
                 @Override
@@ -84,7 +86,6 @@ public final class Connection {
                 }
             })
             .connect(new InetSocketAddress(address, endpoint.port()));
-        channel = connecting.channel();
         connecting.addListener(result -> {
             if (!result.isSuccess()) fail(result.cause());
         });
@@ -126,6 +127,15 @@ public final class Connection {
     void forget(Exchange exchange) {
         exchanges.remove(exchange);
         if (retired.isRaised() && exchanges.isEmpty()) channel.close();
+    }
+
+    /** Fails as an unreachable member does, for example while the process has too many open files. */
+    private static Channel openSocket() {
+        try {
+            return new NioSocketChannel();
+        } catch (ChannelException error) {
+            throw Errors.unavailable("cannot open a socket: " + error.getCause());
+        }
     }
 
     private void fail(Throwable cause) {

@@ -13,6 +13,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import oarlock.InvalidException;
 import oarlock.OarlockException;
 import oarlock.UnknownOutcomeException;
 import oarlock.internal.Errors;
@@ -43,7 +44,7 @@ final class Dialer {
     Candidate dial(Endpoint endpoint, long timeoutMs) {
         closed.throwIfRaised();
         Connection connection = monitor.outside(() -> {
-            SslContext tls = endpoint.isSecure() ? Tls.load(settings.cluster()) : null;
+            SslContext tls = endpoint.isSecure() ? reloadTls() : null;
             return new Connection(endpoint, chooseAddress(endpoint), tls, monitor);
         });
         connections.removeIf(Connection::isUnused);
@@ -70,6 +71,15 @@ final class Dialer {
     /** Makes the next connection to the same name prefer another address. */
     void noteFailure(Connection connection) {
         failedAt.put(connection.address, now());
+    }
+
+    /** Loads files that were valid when the client was built. A failure may pass, so it must not end views and watches. */
+    private SslContext reloadTls() {
+        try {
+            return Tls.load(settings.cluster());
+        } catch (InvalidException beingReplaced) {
+            throw Errors.unavailable(beingReplaced.getMessage());
+        }
     }
 
     private InetAddress chooseAddress(Endpoint endpoint) {

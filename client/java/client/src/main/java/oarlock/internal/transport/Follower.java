@@ -17,6 +17,8 @@ public final class Follower implements AutoCloseable {
     private final Supplier<Json> request;
     private Runnable restart = () -> { };
     private long silenceMs = SILENCE_MS;
+    /** The generation to which the stream's position belongs, also before the first attempt. */
+    private Generation generation;
     /** The link of the last attempt. */
     private Link link;
     /** The open stream, or null. */
@@ -28,6 +30,7 @@ public final class Follower implements AutoCloseable {
         this.method = method;
         this.call = call;
         this.request = request;
+        generation = transport.connector.generation();
     }
 
     /** Sets a step that forgets the position after a recovery or a replacement, or throws if the stream cannot go on. */
@@ -67,7 +70,8 @@ public final class Follower implements AutoCloseable {
     }
 
     private Json open(Attempt attempt) {
-        if (link != null && link.generation != attempt.link.generation) restart.run();
+        if (generation != attempt.link.generation) restart.run();
+        generation = attempt.link.generation;
         link = attempt.link;
         close();
         exchange = attempt.openStream(method, request.get());

@@ -8,10 +8,13 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.security.KeyStore;
 import java.time.Duration;
+import java.util.Base64;
 import java.util.Map;
 import java.util.regex.Pattern;
 import oarlock.InvalidException;
+import oarlock.NotProposedException;
 import oarlock.Oarlock;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -58,6 +61,21 @@ class SettingsTest {
         assertRefused(file("pasword = 'secret'"), "unknown setting \"pasword\"");
         assertThrows(InvalidException.class, () -> Oarlock.builder().timeout(Duration.ZERO));
         assertThrows(InvalidException.class, () -> Oarlock.builder().endpoints(""));
+    }
+
+    @Test
+    void certificateThatIsMissingLaterIsATemporaryError() throws Exception {
+        KeyStore trusted =
+            KeyStore.getInstance(Path.of(System.getProperty("java.home"), "lib/security/cacerts").toFile(), (char[]) null);
+        String encoded = Base64.getEncoder().encodeToString(trusted.getCertificate(trusted.aliases().nextElement()).getEncoded());
+        String pem = "-----BEGIN CERTIFICATE-----\n" + encoded + "\n-----END CERTIFICATE-----\n";
+        Path file = Files.writeString(folder.resolve("ca.crt"), pem);
+
+        // Without the file, the client opens no connection.
+        try (Oarlock client = Oarlock.builder().endpoints("a.invalid").cacert(file).timeout(Duration.ofSeconds(1)).build()) {
+            Files.delete(file);
+            assertThrows(NotProposedException.class, () -> client.get("/a"));
+        }
     }
 
     private static void assertRefused(GivenSettings given, String pattern) {
