@@ -158,11 +158,12 @@ public final class ClientState {
         monitor.spawnNonDaemon(title, () -> {
             try {
                 loop.accept(end);
-                Monitor.callBack(() -> future.complete(null));
+                // The future's actions run in this thread, or the JVM could exit before them.
+                monitor.runProgram(future::complete, null);
             } catch (RuntimeException | Error error) {
                 failures.put(title, title + " has ended: " + error.getMessage());
                 log.warn(failures.get(title), error);
-                Monitor.callBack(() -> future.completeExceptionally(error));
+                monitor.runProgram(future::completeExceptionally, error);
             }
         });
         return future;

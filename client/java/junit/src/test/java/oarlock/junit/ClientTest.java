@@ -20,10 +20,12 @@ import oarlock.ClosedException;
 import oarlock.Hold;
 import oarlock.Instance;
 import oarlock.InvalidException;
+import oarlock.Lease;
 import oarlock.Oarlock;
 import oarlock.Op;
 import oarlock.Option;
 import oarlock.QueueItem;
+import oarlock.RejectedException;
 import oarlock.Resolver;
 import oarlock.Subscription;
 import oarlock.Txn;
@@ -46,6 +48,14 @@ class ClientTest {
         assertEquals(1, client.range("/txn/", Option.limit(1), Option.stale()).entries().size());
         assertEquals(2, client.deletePrefix("/txn/"));
         assertThrows(InvalidException.class, () -> client.deletePrefix(""));
+    }
+
+    @Test
+    void writeWithALeaseThatHasEndedIsRejected(Oarlock client) {
+        Lease lease = client.lease(Duration.ofDays(30));
+        lease.revoke();
+        Txn late = Txn.when().then(Op.put("/leased", "1", lease));
+        assertEquals("SESSION_NOT_FOUND", assertThrows(RejectedException.class, () -> client.txn(late)).code());
     }
 
     @Test

@@ -75,6 +75,24 @@ class ProgramsTest {
         assertEquals(0, client.count("/oarlock/services/billing/"));
     }
 
+    @Test
+    void jvmLivesUntilTheActionsOfALeadHaveRun(TestCluster cluster) throws Exception {
+        String code = """
+            public class Leads {
+                public static void main(String[] arguments) {
+                    var attached = new java.util.concurrent.CompletableFuture<Void>();
+                    var client = oarlock.Oarlock.fromEnvironment();
+                    client.lead("/leads", lead -> attached.join()).thenRun(() -> {
+                        client.close();
+                        System.out.println("closed");
+                    });
+                    attached.complete(null);
+                }
+            }
+            """;
+        assertEquals("closed\n", outputOf(start(cluster, Files.writeString(folder.resolve("Leads.java"), code))));
+    }
+
     private Process start(TestCluster cluster, Path source) throws Exception {
         String library = Path.of(Oarlock.class.getProtectionDomain().getCodeSource().getLocation().toURI()).toString();
         String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();

@@ -14,6 +14,7 @@ import oarlock.Lease;
 import oarlock.Oarlock;
 import oarlock.OarlockException;
 import oarlock.Op;
+import oarlock.RejectedException;
 import oarlock.Txn;
 import oarlock.TxnResult;
 
@@ -48,8 +49,13 @@ public final class OarlockLockProvider implements ExtensibleLockProvider {
         Duration left = Duration.between(ClockProvider.now(), until);
         Lease lease = client.lease(left.compareTo(SHORTEST_LEASE) < 0 ? SHORTEST_LEASE : left);
         String value = "locked by " + Utils.getHostname() + " until " + until;
-        TxnResult result = client.txn(Txn.when(condition).then(Op.put(prefix + configuration.getName(), value, lease)));
-        if (result.succeeded()) return Optional.of(new LeasedLock(configuration, lease, result.revision()));
+        try {
+            TxnResult result = client.txn(Txn.when(condition).then(Op.put(prefix + configuration.getName(), value, lease)));
+            if (result.succeeded()) return Optional.of(new LeasedLock(configuration, lease, result.revision()));
+        } catch (RejectedException error) {
+            // A short lease can expire before this write. An unlock must then go on, or lockAtMostFor would count.
+            if (!error.code().equals("SESSION_NOT_FOUND")) throw error;
+        }
         discard(lease);
         return Optional.empty();
     }
