@@ -6,7 +6,7 @@ from typing import Any
 
 from suite.actor import Actor
 from suite.catalog import Sharing, scenario
-from suite.drivers import RUST, TYPESCRIPT
+from suite.drivers import JAVA, RUST, TYPESCRIPT
 from suite.play import SHORT_SESSION, Play
 from suite.trace import eventually, expect
 
@@ -97,7 +97,7 @@ async def item_of_a_killed_worker_goes_to_one_that_waits(play: Play) -> None:
     await until_empty(play)
 
 
-@scenario(drivers=(RUST, TYPESCRIPT))
+@scenario(drivers=(RUST, TYPESCRIPT, JAVA))
 async def consumer_returns_an_item_that_gives_up_at_shutdown(play: Play) -> None:
     """The other drivers end their items themselves."""
     a = await play.actor("a")

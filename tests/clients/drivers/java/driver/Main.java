@@ -10,6 +10,8 @@ import java.time.Duration;
 import java.util.Locale;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.locks.AbstractQueuedSynchronizer;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.Function;
 import oarlock.Hold;
 import oarlock.Oarlock;
@@ -24,7 +26,7 @@ public final class Main {
 
     private Main() {}
 
-    public static void main(String[] arguments) throws IOException {
+    public static void main(String[] arguments) throws IOException, InterruptedException {
         // A halt gives the exit code 0 instead of that of the signal.
         Runtime.getRuntime().addShutdownHook(new Thread(() -> {
             if (client != null) client.close();
@@ -38,8 +40,19 @@ public final class Main {
             Thread thread = new Thread(() -> answer(request));
             if (request.flag("cancellable")) CANCELLABLE.put(request.number("id"), thread);
             thread.start();
+            awaitFirstWait(thread);
         }
         Runtime.getRuntime().halt(0);
+    }
+
+    /** Makes calls begin in their order. A thread that still loads classes, or queues for a lock, would be overtaken. */
+    private static void awaitFirstWait(Thread thread) throws InterruptedException {
+        while (thread.isAlive()) {
+            Thread.State state = thread.getState();
+            boolean isWaiting = state == Thread.State.WAITING || state == Thread.State.TIMED_WAITING;
+            if (isWaiting && !(LockSupport.getBlocker(thread) instanceof AbstractQueuedSynchronizer)) return;
+            thread.join(1);
+        }
     }
 
     private static void answer(Json request) {
