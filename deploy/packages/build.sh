@@ -131,16 +131,30 @@ pack_maven() {
   find "$new/maven" -name 'maven-metadata.xml*' -delete
 }
 
+has_version() { # program, lowest major version
+  [[ $("$1" --version 2>/dev/null) =~ [0-9]+ ]] && [ "${BASH_REMATCH[0]}" -ge "$2" ]
+}
+
+pack_clients() {
+  # deploy/setup.sh installs Node there if that of the machine is too old.
+  local PATH=${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/nodejs-22/bin:$PATH
+  if command -v npm >/dev/null && has_version node 20; then
+    pack_npm
+  else
+    echo "npm or Node 20 is missing, so the TypeScript client is left out"
+  fi
+  if command -v mvn >/dev/null && has_version javac 17; then
+    pack_maven
+  else
+    echo "Maven or JDK 17 is missing, so the Java client is left out"
+  fi
+}
+
 echo "packing Oarlock $version, which takes about a minute"
 collect_files
 pack_debian
 pack_tarball
-if command -v npm >/dev/null; then pack_npm; else echo "npm is missing, so the TypeScript client is left out"; fi
-if command -v mvn >/dev/null && command -v javac >/dev/null; then
-  pack_maven
-else
-  echo "Maven or the JDK is missing, so the Java client is left out"
-fi
+pack_clients
 fill $source/Dockerfile >"$new/Dockerfile"
 # Only the public CAs: the bundle in /etc may also have private ones of this machine.
 awk 1 /usr/share/ca-certificates/mozilla/*.crt >"$new/ca-certificates.crt"
