@@ -164,8 +164,15 @@ impl ZnodeReading {
     }
 
     /// Returns true for a read whose reply may be large although it takes only one turn.
-    pub(super) fn copies_at_once(&self) -> bool {
-        matches!(self.request, ZnodeRequest::Read(ZnodeRead { part: ZnodePart::Data | ZnodePart::Acl, .. }))
+    pub(super) fn copies_much_at_once(&self, state: MachineReader<'_>, client: &ZnodeClient) -> bool {
+        let ZnodeRequest::Read(ZnodeRead { part, path, .. }) = &self.request else { return false };
+        match part {
+            ZnodePart::Data => ClientTree::new(state.view, state.machine.level(), &client.identities)
+                .unchecked_stat(path)
+                .is_some_and(|stat| stat.data_length as usize > BYTES_PER_RECORD),
+            ZnodePart::Acl => true,
+            ZnodePart::Stat | ZnodePart::Children | ZnodePart::DescendantCount => false,
+        }
     }
 
     /// Memory of the collected data, in bytes.

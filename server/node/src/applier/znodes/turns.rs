@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 
 /// Divisor for the part of a round's records that one read may use before the next one continues.
 const TURN_DIVISOR: usize = 4;
-/// Bytes of replies after which a round reads no more data.
+/// Bytes of replies after which a round reads no more large values.
 const ROUND_BYTES: usize = 4 << 20;
 /// Bytes that each long read may hold between its turns.
 const HELD_BYTES_MAX: usize = 256 << 10;
@@ -153,7 +153,10 @@ impl ZnodeClients {
     ) -> ZnodeTurn {
         let conn = origin.conn;
         let Some(client) = self.clients.get_mut(&conn) else { return ZnodeTurn::Done(Err(not_attached())) };
-        if self.parked.copied_bytes >= ROUND_BYTES && reading.copies_at_once() {
+        // A read of a small value goes on, or it would wait for a turn of each connection with large ones.
+        if self.parked.copied_bytes >= ROUND_BYTES
+            && catch_damage(|| reading.copies_much_at_once(state, client)).unwrap_or(true)
+        {
             return ZnodeTurn::Parked;
         }
 
