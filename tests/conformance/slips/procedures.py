@@ -45,7 +45,9 @@ class Incident:
 def lose_majority(cluster: Cluster) -> None:
     """Leaves only the last member, which was down so far, and is behind."""
     cluster.kill()
-    cluster.members[-1].start()
+    behind = cluster.members[-1]
+    behind.start()
+    wait_until(behind.is_listening, "the port of the member that is behind")
 
 
 class Procedure(abc.ABC):
