@@ -82,7 +82,10 @@ const serverDetails = new WeakMap<object, ErrorDetails>();
 /** Converts an `oarlock.v1.Error`. */
 export function fromDetails(details: ErrorDetails): OarlockError {
   // Without the changing number, repeated refusals are equal, and are logged once.
-  const message = (details.message ?? "").replace(PAUSE_LEFT, "");
+  let message = (details.message ?? "").replace(PAUSE_LEFT, "");
+  if (message.endsWith("; log in first")) {
+    message += " (user and passwordFile, or OARLOCK_USER and OARLOCK_PASSWORD_FILE)";
+  }
   const isWrongCluster = details.code === "UNAVAILABLE" && message.startsWith("wrong cluster: ");
   const reason = (details.object ?? details.pool)?.reason;
 

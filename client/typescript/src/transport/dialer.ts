@@ -63,10 +63,13 @@ async function greet<M extends Method>(connection: Connection, method: M, timeou
   }
 }
 
-function adviceFor(endpoint: Endpoint, failure: string): string {
+export function adviceFor(endpoint: Endpoint, failure: string): string {
   if (/ECONNREFUSED|ENOTFOUND|EAI_AGAIN/.test(failure)) return ". Check the endpoints (OARLOCK_ENDPOINTS)";
   if (/wrong version number|packet length/.test(failure)) return ". If the member has no TLS, use http://";
-  if (failure.includes("alert")) return ". Check certFile and keyFile (OARLOCK_CERT and OARLOCK_CERT_KEY)";
+  if (failure.includes("alert")) {
+    // A member's peer port also refuses a client's certificate.
+    return ". Check certFile and keyFile (OARLOCK_CERT and OARLOCK_CERT_KEY), and that the endpoint is a client port";
+  }
   if (failure.includes("certificate")) return ". Check caFile (OARLOCK_CACERT), and the host name";
   if (isSecure(endpoint) || failure.includes("in time")) return "";
   return ". If the member expects TLS, use https:// and caFile. A proxy must pass TCP or HTTP/2";

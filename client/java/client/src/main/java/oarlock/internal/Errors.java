@@ -37,6 +37,7 @@ public final class Errors {
     public static OarlockException fromDetails(Json details) {
         // Without the changing number, repeated refusals are equal, and are logged once.
         String message = PAUSE_LEFT.matcher(details.text("message")).replaceFirst("");
+        if (message.endsWith("; log in first")) message += " (user and password-file, or OARLOCK_USER and OARLOCK_PASSWORD_FILE)";
         boolean isWrongCluster = details.text("code").equals(UNAVAILABLE) && message.startsWith("wrong cluster: ");
         String code = isWrongCluster ? WRONG_CLUSTER : details.text("code");
 

@@ -104,10 +104,13 @@ final class Dialer {
         }
     }
 
-    private static String adviceFor(Endpoint endpoint, String failure) {
+    static String adviceFor(Endpoint endpoint, String failure) {
         if (failure.contains("refused")) return ". Check the endpoints (OARLOCK_ENDPOINTS)";
         if (failure.contains("not an SSL/TLS record")) return ". If the member has no TLS, use http://";
-        if (failure.contains("Received fatal alert")) return ". Check cert and cert-key (OARLOCK_CERT and OARLOCK_CERT_KEY)";
+        if (failure.contains("Received fatal alert")) {
+            // A member's peer port also refuses a client's certificate.
+            return ". Check cert and cert-key (OARLOCK_CERT and OARLOCK_CERT_KEY), and that the endpoint is a client port";
+        }
         if (failure.contains("PKIX") || failure.contains("matching")) return ". Check cacert (OARLOCK_CACERT), and the host name";
         if (endpoint.isSecure() || failure.contains("in time")) return "";
         return ". If the member expects TLS, use https:// and cacert. A proxy must pass TCP or HTTP/2";
