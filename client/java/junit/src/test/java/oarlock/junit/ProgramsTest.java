@@ -50,7 +50,7 @@ class ProgramsTest {
     void readmeShowsTheTestedCodeAndTheVersionOfTheRelease() throws IOException {
         Path shop = Path.of("../spring-boot-starter/src/test/java/shop/Shop.java");
         for (Path file : List.of(shop, Path.of("src/test/java/shop/BillingTest.java"))) {
-            String code = Files.readString(file).replaceAll("package .*\n\n|/\\*\\*.*\n", "");
+            String code = Files.readString(file).replaceAll("/\\*\\*.*\n", "");
             assertEquals(code, readmeProgram(file.getFileName().toString().replace(".java", "")));
         }
 
