@@ -133,7 +133,7 @@ export class Client implements AsyncDisposable {
 
   /**
    * Yields the changes of the keys with a prefix, those of one revision at a time. It resumes after outages without gaps
-   * or repeats, and throws a `CompactedError` if it cannot.
+   * or repeats, and throws a `CompactedError` if it cannot. It ends when the client closes.
    */
   watch(prefix: Data, options: WatchOptions = {}): AsyncGenerator<Change[], void> {
     // The stream opens at its first `next()`. By then, `after` may be a revision of a cluster that has been replaced.
@@ -201,7 +201,7 @@ export class Client implements AsyncDisposable {
     return this.#request(options, (transport) => readLeader(transport, name, options));
   }
 
-  /** Yields the present leader of an election, and then each change. A vacancy is undefined. */
+  /** Yields the present leader, and then each change until the client closes. A vacancy is undefined. */
   observe(name: string, options: SignalOptions = {}): AsyncGenerator<Leader | undefined, void> {
     return this.#stream(options, (transport, signal) => observeLeaders(transport, name, signal));
   }
@@ -330,6 +330,9 @@ export class Client implements AsyncDisposable {
         if (next.done) return;
         yield next.value;
       }
+    } catch (error) {
+      // A close ends the program's loop. An uncaught error would end the process before its session is closed.
+      if (!closed.aborted || error !== closed.reason) throw error;
     } finally {
       unsubscribe();
       await items.return();

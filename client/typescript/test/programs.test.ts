@@ -50,6 +50,19 @@ test("the example service works, and deregisters at SIGTERM", async (context) =>
   assert.equal(await client.count("/oarlock/services/"), 0);
 });
 
+test("a shutdown ends the loops of watch and observe, and the session", async (context) => {
+  const cluster = await clusterFor(context);
+  await runProgram(`
+    import { Client } from "oarlock-client";
+    const client = new Client();
+    await client.ephemeral("/present", "1");
+    const watching = (async () => { for await (const _ of client.watch("/config/")); })();
+    for await (const _ of client.observe("/billing")) void client.shutdown();
+    await watching;
+  `);
+  assert.equal(await cluster.client().get("/present"), undefined);
+});
+
 test("each slot of the job in NestJS runs on one of three replicas", async (context) => {
   const cluster = await clusterFor(context);
   const client = cluster.client();

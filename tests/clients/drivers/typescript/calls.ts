@@ -1,6 +1,6 @@
 /** The calls of the drivers' protocol, made through the library's public API. */
 
-import type * as oarlock from "oarlock-client";
+import * as oarlock from "oarlock-client";
 
 import { monitor, work } from "./holds.js";
 import { fromData, print, type Request, toData, toMs } from "./protocol.js";
@@ -91,7 +91,9 @@ export function viewCalls(client: oarlock.Client): Calls {
     watch: (r) => keep(r, client.watch(toData(r.prefix), { after: BigInt(r.after) })),
     observe: (r) => keep(r, client.observe(r.name)),
     async next(r) {
-      const { value: item } = await find<AsyncGenerator<oarlock.Change[] | oarlock.Leader, undefined>>(r.stream).next();
+      const stream = find<AsyncGenerator<oarlock.Change[] | oarlock.Leader, undefined>>(r.stream);
+      const { done, value: item } = await stream.next();
+      if (done) throw new oarlock.ClosedError("the stream has ended");
       if (!Array.isArray(item)) return { value: item?.value ?? null };
       const events = item.map((change) => [fromData(change.rawKey), change.deleted ? null : fromData(change.value)]);
       return { revision: item[0]?.modRevision, events };
