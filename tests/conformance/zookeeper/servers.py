@@ -293,7 +293,10 @@ class Ensemble:
         (self.folder / member.name).mkdir(exist_ok=True)
         self._write(f"{member.name}/myid", f"{member.number}\n")
         # ZooKeeper expires sessions at multiples of its tick, and its default minimum is two ticks.
-        lines = [f"tickTime={min(2000, settings.min_session_timeout_ms // 2)}", "initLimit=100", f"syncLimit={settings.sync_limit}"]
+        tick_ms = min(2000, settings.min_session_timeout_ms // 2)
+        # A leader whose followers have not come tries again after initLimit, which must be well before the test gives up.
+        init_limit = min(100, START_TIMEOUT * 1000 // 2 // tick_ms)
+        lines = [f"tickTime={tick_ms}", f"initLimit={init_limit}", f"syncLimit={settings.sync_limit}"]
         lines += [f"minSessionTimeout={settings.min_session_timeout_ms}", f"maxSessionTimeout={settings.max_session_timeout_ms}"]
         lines += [f"dataDir={self.folder / member.name}", f"clientPort={member.port}", f"clientPortAddress={HOST}"]
         lines += ["admin.enableServer=false", "maxClientCnxns=0", "4lw.commands.whitelist=*", "extendedTypesEnabled=true"]
