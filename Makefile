@@ -133,6 +133,8 @@ GO_CLIENT_TESTS := ./client/go/internal/test.sh
 PYTHON_CLIENT_TESTS := python3 -B -m unittest discover -s client/python/tests -t client/python
 TYPESCRIPT_CLIENT_TESTS := ./client/typescript/check.sh test
 JAVA_CLIENT_TESTS := ./client/java/check.sh test
+# Starting a JVM for each scenario takes minutes, so those of Java are left to `make test-clients` and `make places`.
+LIGHT_DRIVERS := rust go python asyncio gevent typescript
 SOAK_CHECK_TESTS := python3 -B -m unittest discover -s tests/clients/soak -t tests/clients
 ZOOKEEPER_SUITES := ./tests/conformance/zookeeper/run_suites.py
 WRAPPER_TESTS := ./tests/wrappers/check_wrappers.py
@@ -145,18 +147,18 @@ test-rest: setup-tests test-programs previous
 	$(call RUN_IGNORED,rest) \
 	  --also "./tests/conformance/run.sh --quick $(TEST_PROGRAMS)" \
 	  --also "$(ZOOKEEPER_SUITES) --quick $(TEST_PROGRAMS)" \
-	  --also "./tests/clients/run.py $(TEST_PROGRAMS)" \
+	  --also "./tests/clients/run.py $(TEST_PROGRAMS) $(addprefix --driver=,$(LIGHT_DRIVERS))" \
 	  --also "$(BOUNDS) --sample ci --seed 3 --untimed" \
 	  --also "$(WRAPPER_TESTS) $(TEST_PROGRAMS) --sample 24" \
 	  --also "$(SOAK_CHECK_TESTS)" \
 	  --also "$(GO_CLIENT_TESTS)" \
 	  --also "$(TYPESCRIPT_CLIENT_TESTS)" \
-	  --also "$(JAVA_CLIENT_TESTS)" \
 	  --also "$(PYTHON_CLIENT_TESTS)"
 
-# The tests with limits of time. Nothing else may run meanwhile.
+# The tests with limits of time. Nothing else may run meanwhile. On a busy machine, a new JVM misses the client's timeout.
 test-quiet: setup-tests test-programs previous
 	$(call RUN_IGNORED,quiet)
+	$(JAVA_CLIENT_TESTS)
 
 test-long: setup-tests test-programs previous #t the tests for which CI has no time; or some: make test-long ONLY=bench::
 	$(call RUN_IGNORED,long) --only "$(ONLY)"
