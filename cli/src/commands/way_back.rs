@@ -32,7 +32,7 @@ pub(super) struct MarkContent {
     /// Number of the alarm that makes `freeze --undo` look for this mark.
     pub(super) alarm: u64,
     pub(super) has_passed: bool,
-    /// All members of Oarlock, which cannot be asked for them once it has stopped.
+    /// The list of Oarlock's members, which a stopped cluster cannot give.
     pub(super) members: Vec<MemberAddress>,
 }
 

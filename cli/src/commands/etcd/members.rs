@@ -82,13 +82,13 @@ pub(super) struct RunningEtcd {
     etcd: ApiCluster,
     cluster_id: u64,
     members: Vec<RunningMember>,
-    /// All members, also learners and those that are down.
+    /// The cluster's list of members, with learners and those that are down.
     pub(super) listed: Vec<MemberAddress>,
 }
 
 /// The members of a cluster, by their answers.
-pub(super) struct MemberSurvey {
-    /// All members, also learners and those that do not answer.
+pub(super) struct MembershipSurvey {
+    /// The cluster's list of members, with learners and those that do not answer.
     pub(super) listed: Vec<MemberAddress>,
     /// The name of each voter that answers, with a connection to it alone.
     pub(super) answering: Vec<(String, ApiCluster)>,
@@ -98,7 +98,7 @@ pub(super) struct MemberSurvey {
     are_missing_down: bool,
 }
 
-impl MemberSurvey {
+impl MembershipSurvey {
     /// Lists the voters that do not answer, with their addresses; `None` if all answer.
     pub(super) fn describe_missing(&self) -> Option<String> {
         let names =
@@ -122,7 +122,7 @@ pub(super) async fn list(cluster: &ApiCluster) -> Result<(Vec<Member>, Vec<Strin
 }
 
 /// Finds out at which address each member of a cluster answers.
-pub(super) async fn survey(cluster: &ApiCluster, cluster_id: u64) -> Result<MemberSurvey, CommandError> {
+pub(super) async fn survey(cluster: &ApiCluster, cluster_id: u64) -> Result<MembershipSurvey, CommandError> {
     let (members, urls) = list(cluster).await?;
     let states = join_all(urls.iter().map(async |url| (url, probe(cluster, cluster_id, url).await))).await;
 
@@ -144,7 +144,7 @@ pub(super) async fn survey(cluster: &ApiCluster, cluster_id: u64) -> Result<Memb
     let is_down =
         |voter: &Member| voter.client_ur_ls.iter().all(|url| states.contains(&(url, AddressState::Vacant)));
     let are_missing_down = missing.iter().all(is_down);
-    Ok(MemberSurvey { listed, answering, missing, are_missing_down })
+    Ok(MembershipSurvey { listed, answering, missing, are_missing_down })
 }
 
 /// Waits until a starting etcd answers at all voters and all named addresses, and returns the voters' names and connections.
