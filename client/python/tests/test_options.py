@@ -187,6 +187,8 @@ class SavedListTest(OutageTest):
             server._core.close()
         wait_until(lambda: not plain.instances() and keeping.revision == plain.revision, "the expiry")
         self.assertEqual([instance.name for instance in keeping], ["a", "b"])
+        # A resolver shows a change before it has saved it.
+        wait_until(lambda: f'"revision": {plain.revision},' in file.read_text(), "the saved expiry")
         restarted = self.client.resolve("web", saved_file=file, keep_expired=True)
         self.assertEqual([instance.name for instance in restarted], ["a", "b"])
 
