@@ -36,6 +36,15 @@ test("the README's programs print what they say, and exit by themselves", async 
   }
 });
 
+test("the npm package contains every file to which its README links", async () => {
+  const { stdout } = await run("npm", ["pack", "--dry-run", "--ignore-scripts", "--json"]);
+  const [{ files }] = JSON.parse(stdout) as [{ files: { path: string }[] }];
+  const packed = new Set(files.map(({ path }) => path));
+  const targets = [...readFileSync("README.md", "utf8").matchAll(/\]\((?!https?:)([^)#]+)/g)].map((match) => match[1]!);
+  const missing = targets.filter((target) => !packed.has(target));
+  assert.deepEqual(missing, []);
+});
+
 test("the example service works, and deregisters at SIGTERM", async (context) => {
   const cluster = await clusterFor(context);
   const service = startExample(context, "service");
