@@ -1,6 +1,7 @@
 //! Tests that a named user wins over the client certificate, and that each refusal names the command that permits it.
 
 use oarlock_client::op;
+use oarlock_client::recipes::queue::{PutOptions, Queue};
 use oarlock_proto::v1::{KeepAliveRequest, sessions_client::SessionsClient};
 use oarlock_test_cluster::{Certificates, Cluster, CommandOutput, Oarlock, PATIENCE, binary};
 use std::process::Command;
@@ -118,6 +119,28 @@ async fn the_commands_in_refusals_permit_what_was_refused() {
         assert!(is_permitted, "{line}: {ran:?}");
     }
     assert_eq!(shell.run("oarlock --user app:secret put /other 1").code, REFUSED);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_advised_grant_lets_a_program_fill_a_queue_and_another_lets_it_work() {
+    let shell = RootShell::start().await;
+    let app = shell.files.client("app", &shell.cluster).await.expect("it connects");
+    let follow_advice = |refusal: oarlock_client::Error| {
+        shell.succeeds(refusal.to_string().rsplit_once(", run: ").expect("it has advice").1);
+    };
+
+    let queue = Queue::new(&app, "/mail");
+    follow_advice(queue.put("first").await.expect_err("app has no role"));
+    let delayed = PutOptions { delay: PATIENCE, ..PutOptions::default() };
+    queue.put_with("later", delayed).await.expect("the grant covers delayed items");
+    queue.put("first").await.expect("the grant covers other items");
+
+    let session = app.session().open().await.expect("every user may");
+    let mut worker = queue.worker(&session, "one");
+    let Err(refusal) = worker.claim().await else { panic!("app may not read") };
+    follow_advice(refusal);
+    let item = worker.claim().await.expect("the grant covers claims");
+    item.complete().await.expect("the grant covers the end of an item");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,8 +14,8 @@ use oarlock_node::handle::{Conn, Handle, ReplySink};
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus, Refusal, WriteRequest};
 use oarlock_node::runtime::SiteOperations;
 use oarlock_proto::v1;
-use oarlock_types::auth::{AuthOp, AuthRejection, AuthSecret};
-use oarlock_types::command::{KvTxn, QueryReply};
+use oarlock_types::auth::{AuthOp, AuthRejection, AuthSecret, Denial, MissingAccess, ResourceKind, Right};
+use oarlock_types::command::{KeyRange, KvTxn, QueryReply};
 use oarlock_types::limits::{PROPOSAL_BYTES_MAX, SESSION_WINDOW};
 use oarlock_types::site::SiteRecord;
 use oarlock_types::{Caller, MemberId, Query, Rejection};
@@ -75,6 +75,8 @@ pub struct NativeDoor {
     started: Instant,
     gate: Arc<Authenticator>,
     caller: Caller,
+    /// Permission that a denial names instead of the one for its own keys.
+    needed: Option<MissingAccess>,
 }
 
 impl NativeDoor {
@@ -98,6 +100,7 @@ impl NativeDoor {
             started,
             gate,
             caller,
+            needed: None,
         })
     }
 
@@ -152,6 +155,12 @@ impl NativeDoor {
             Caller::Anonymous => self.clone(),
             caller => Arc::new(Self { caller, ..Self::clone(self) }),
         })
+    }
+
+    /// Returns the access for a call that uses many keys of a range. Its denials advise one grant that covers them all.
+    pub fn needing(&self, right: Right, keys: KeyRange) -> Arc<Self> {
+        let needed = Some(MissingAccess::Permission(right, ResourceKind::Key, keys));
+        Arc::new(Self { needed, ..self.clone() })
     }
 
     /// Returns the access for the server's own requests.
@@ -385,6 +394,12 @@ impl NativeDoor {
 
     /// Converts a refusal into an error that names the leader.
     pub fn error(&self, refusal: &Refusal) -> v1::Error {
+        if let (Refusal::Rejected(Rejection::Denied(denial)), Some(needed)) = (refusal, &self.needed)
+            && matches!(denial.missing, MissingAccess::Permission(..))
+        {
+            let widened = Denial { missing: needed.clone(), ..Denial::clone(denial) };
+            return errors::error(&Refusal::Rejected(Rejection::Denied(Box::new(widened))), self);
+        }
         errors::error(refusal, self)
     }
 

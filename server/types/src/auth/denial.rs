@@ -46,7 +46,7 @@ impl fmt::Display for MissingAccess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Permission(right, kind, range) => {
-                let right = verb(*right);
+                let right = if *right == Right::ReadWrite { "read and write" } else { verb(*right) };
                 let kind = kind.name();
                 match range {
                     KeyRange::Key(name) => write!(f, "may not {right} the {kind} {}", shown(name)),

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use oarlock_node::request::{Consistency, WriteRequest};
 use oarlock_proto::v1;
 use oarlock_types::SessionId;
+use oarlock_types::auth::Right;
 use oarlock_types::command::{CompareTarget, KeyRange, KvOp, KvOpReply, KvTxn, RangeQuery, TxnReply};
 use oarlock_types::limits::{TEXT_BYTES_MAX, TXN_DEPTH_MAX};
 use std::sync::Arc;
@@ -44,13 +45,15 @@ pub async fn claim(
     if !(1..=TEXT_BYTES_MAX).contains(&request.mark.len()) {
         return Err(door.malformed(format!("the mark of a claim must have 1 to {TEXT_BYTES_MAX} bytes")));
     }
+
+    let queue = door.valid(QueueKeys::new(&request.path))?;
     let call = ClaimCall {
-        queue: door.valid(QueueKeys::new(&request.path))?,
+        door: door.needing(Right::ReadWrite, queue.all()),
+        queue,
         session: door.valid(session::id(request.session))?,
         mark: request.mark.into(),
         attempts: attempts_allowed(request.attempts),
         options,
-        door,
     };
     if request.abandon { call.abandon().await } else { call.run(rivals).await }
 }

@@ -18,6 +18,7 @@ use keys::{QueueKeys, QueuePart};
 use oarlock_base::wall_clock::now_ms;
 use oarlock_node::request::Consistency;
 use oarlock_proto::v1::{self, queues_server::Queues};
+use oarlock_types::auth::Right;
 use oarlock_types::command::{KvOpReply, QueryReply};
 use oarlock_types::level::Gate;
 use oarlock_types::{Query, Revision};
@@ -91,6 +92,7 @@ impl Queues for QueueService {
 
 async fn put_item(door: Arc<NativeDoor>, request: v1::PutItemRequest) -> Out<v1::PutItemResponse> {
     let queue = door.valid(QueueKeys::new(&request.path))?;
+    let door = door.needing(Right::Write, queue.all());
     let options = door.valid(composed::write_options(request.options))?;
     door.valid(within(request.payload.len(), door.limits().request_bytes))?;
     let priority = request.priority.map_or(Ok(PRIORITY_DEFAULT), u8::try_from);

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use oarlock_base::wall_clock::now_ms;
 use oarlock_node::request::{Consistency, WatchSpec};
 use oarlock_proto::v1;
+use oarlock_types::auth::Right;
 use oarlock_types::command::RangeQuery;
 use oarlock_types::event::Keyspace;
 use oarlock_types::{Caller, Event, Revision};
@@ -82,7 +83,7 @@ impl WatchedQueues {
         // The read checks the caller's permissions, and that this member misses no item for lack of a majority.
         let parts = [QueuePart::Items, QueuePart::Claims, QueuePart::Pauses, QueuePart::Delayed];
         let probes = parts.map(|part| RangeQuery { limit: 1, keys_only: true, ..queue.page(part, b"") });
-        door.read_pages(probes, Consistency::Linearizable).await?;
+        door.needing(Right::ReadWrite, queue.all()).read_pages(probes, Consistency::Linearizable).await?;
 
         let (sender, mut woken) = oneshot::channel();
         let ticket = self.enter(queue, sender);
