@@ -8,5 +8,6 @@ pub mod observe;
 pub mod open_files;
 pub mod rare_event;
 pub mod tasks;
+pub mod thread_priority;
 pub mod tls;
 pub mod wall_clock;

@@ -2,6 +2,7 @@
 //!
 //! A conversion takes milliseconds. On the threads that serve sockets, hundreds of them would delay keep-alives by seconds.
 
+use oarlock_base::thread_priority;
 use std::sync::LazyLock;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::task::AbortOnDropHandle;
@@ -12,19 +13,10 @@ static POOL: LazyLock<Runtime> = LazyLock::new(|| {
     Builder::new_current_thread()
         .max_blocking_threads(cores.div_ceil(2))
         .thread_name("oarlock-json")
-        .on_thread_start(lower_priority)
+        .on_thread_start(thread_priority::lower)
         .build()
         .expect("a runtime without drivers needs nothing of the system")
 });
-
-/// Lets the threads that serve sockets go first when all cores are busy. Only Linux has a priority for each thread.
-fn lower_priority() {
-    const NICENESS: i32 = 5;
-    if cfg!(target_os = "linux") {
-        // At the usual priority, the conversions still work.
-        let _ = rustix::process::nice(NICENESS);
-    }
-}
 
 /// Does work when its turn comes. If the future is dropped before that, the work is not done.
 pub(super) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {

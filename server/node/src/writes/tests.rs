@@ -192,7 +192,7 @@ fn ends_of_sessions_that_hold_much_take_turns_and_other_writes_overtake_them() {
         close
     };
     for conn in 11..=15 {
-        writes.add(close(conn, 1_000), 0).expect("there is room");
+        writes.add(close(conn, 500), 0).expect("there is room");
     }
     writes.add(write(Origin { conn: 6, tag: 1 }), 0).expect("there is room");
     writes.add(close(7, 0), 0).expect("there is room");

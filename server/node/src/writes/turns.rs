@@ -10,7 +10,7 @@
 //! | heavy writes, each of which needs more than a round | one |
 //! | writes that are not small, while the state's flush is late | only those that may free space begin |
 //! | writes of one tenant, while others write, too | its share; small ones go beyond it while they are few |
-//! | releases with a weight, such as the end of a session with keys | a quarter of a round, and one more release |
+//! | releases with a weight, such as the end of a session with keys | an eighth of a round, and one more release |
 //! | other writes that only release something | none, but they stay behind the writes of their connection |
 
 use super::{PendingWrite, PendingWrites, RefusedWrites};
@@ -26,8 +26,9 @@ use oarlock_types::command::KeyRange;
 const BYTES_EACH: usize = 16 << 10;
 /// Cost up to which a write may exceed the limit by an eighth, so that it does not wait for large ones.
 const SMALL_COST: usize = 8;
-/// Divisor of the cost of a round, for the ends of sessions. It equals that of expiries, which do the same work.
-const ENDING_DIVISOR: usize = 4;
+/// Divisor of the cost of a round, for the ends of sessions. One more end goes beyond that part, so together they are
+/// about as much as an entry of expiries.
+const ENDING_DIVISOR: usize = 8;
 
 /// Unfinished check of a write against the state.
 #[derive(Debug)]

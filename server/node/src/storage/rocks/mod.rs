@@ -7,6 +7,7 @@
 //!   it resumes by itself.
 
 mod bulk_load;
+mod compaction_thread;
 mod garbage;
 mod history_size;
 mod range_removals;
@@ -223,6 +224,8 @@ fn state_error(path: &Path, error: &Error) -> StorageError {
 }
 
 fn database_options(options: &RocksOptions) -> Options {
+    compaction_thread::start();
+
     let mut all = Options::default();
     all.set_paranoid_checks(true);
     all.set_max_background_jobs(options.background_jobs);
