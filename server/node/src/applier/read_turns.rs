@@ -8,7 +8,8 @@
 //!
 //! Each read gets its first step without regard to the long ones, so a get does not wait for the lists of its own
 //! connection. Gets of single keys have a queue of their own: a client of HTTP/1 opens a connection for each read, and
-//! each would have a turn before a newcomer's get. A read that its client has given up is dropped at its next turn.
+//! each would have a turn before a newcomer's get. For the same reason, a get of a large value counts as long. A read that
+//! its client has given up is dropped at its next turn.
 
 use super::read_pause::{ReadPause, needs_pauses};
 use crate::mailbox::fair_queue::{FairQueue, TurnResult};
@@ -19,7 +20,7 @@ use crate::planted_bugs::planted;
 use crate::request::{MemberReply, Origin, Refusal, RequestResult, reads_many_keys, reply_bytes};
 use crate::storage::table_damage::catch_damage;
 use oarlock_state::machine::stepped_read::{RangeCounts, ReadResult, SteppedRead};
-use oarlock_state::{Machine, View};
+use oarlock_state::{Machine, View, keys};
 use oarlock_types::command::{KeyRange, RangeQuery};
 use oarlock_types::limits::RANGE_BYTES_MAX;
 use oarlock_types::size::RECORD_BYTES;
@@ -28,6 +29,8 @@ use std::net::IpAddr;
 
 /// Divisor of a round's budget for one step. Long reads get at least that part, however many short ones there are.
 const STEP_DIVISOR: usize = 4;
+/// Size of a record from which its get is costly, and lets smaller ones in the queue go first.
+const LARGE_GET_BYTES: usize = 32 << 10;
 /// Room that a long read needs before it goes on, while the size of its reply is unknown.
 const GUESSED_REPLY_BYTES: usize = 256 << 10;
 /// Memory that a long read may hold between its steps. Only a transaction with many large gets needs more.
@@ -175,6 +178,11 @@ impl ReadTurns {
         if self.pause.delays(&read.query) {
             return TurnResult::ConnectionWaits(read);
         }
+        if let Some(bytes) = round.size_of_get(&read.query).filter(|bytes| *bytes >= LARGE_GET_BYTES) {
+            read.reply_bytes = bytes;
+            self.long.push(read.tenant.clone(), connection_of(read.origin, &read.query), read);
+            return TurnResult::Done(1);
+        }
 
         let (result, cost) = self.step(round, &mut read);
         if let Some(result) = result {
@@ -296,11 +304,23 @@ impl ReadRound<'_> {
     fn cost_of(&self, query: &Query, reply_bytes: usize) -> usize {
         let records = (reply_bytes / RECORD_BYTES).min(self.options.round_records);
         match query {
+            // A large value is seldom cached.
+            Query::Range(_) if reply_bytes >= LARGE_GET_BYTES && !may_be_long(query) => reply_bytes / 256,
             Query::Range(_) | Query::ReadTxn(_) => 1 + reply_bytes / 1024,
             // A search may visit far more than it returns.
             _ if reads_many_keys(query) => self.step_cost() + records,
             _ => records,
         }
+    }
+
+    /// Returns the size of the record that a get returns, without reading a large value. `None` for other reads.
+    fn size_of_get(&self, query: &Query) -> Option<usize> {
+        let Query::Range(RangeQuery { range: KeyRange::Key(key), keys_only: false, .. }) = query else {
+            return None;
+        };
+        // The get itself reports a damaged table.
+        let head = catch_damage(|| self.view.head(&keys::kv(key))).ok()??;
+        Some(key.len() + head.bytes.len() + head.omitted_bytes())
     }
 
     fn is_cancelled(&self, read: &QueuedRead) -> bool {

@@ -115,20 +115,22 @@ fn a_list_overtakes_the_lists_of_another_connection() {
 }
 
 #[test]
-fn a_get_overtakes_lists_that_have_a_connection_each() {
-    let mut cluster = with_keys(|options| options.round_records = 64);
-    for conn in 100..300 {
-        cluster.ask(1, conn, list());
-    }
-    let get = read(Query::Range(RangeQuery::of(KeyRange::Key("k/1".into()))));
-    let bystander = cluster.ask(1, BYSTANDER, get);
+fn a_get_overtakes_lists_and_large_gets_that_have_a_connection_each() {
+    for costly in [list(), read(range("large"))] {
+        let mut cluster = with_keys(|options| options.round_records = 256);
+        cluster.write(1, put("large", &"x".repeat(100_000)));
+        let flood: Vec<Origin> = (100..300).map(|conn| cluster.ask(1, conn, costly.clone())).collect();
+        let bystander = cluster.ask(1, BYSTANDER, read(range("k/1")));
 
-    let mut steps = 0;
-    while cluster.reply(1, bystander).is_none() {
-        assert!(cluster.step(), "it is answered");
-        steps += 1;
+        let mut steps = 0;
+        while cluster.reply(1, bystander).is_none() {
+            assert!(cluster.step(), "it is answered");
+            steps += 1;
+        }
+        assert!(steps < 5, "{steps} steps");
+        cluster.settle();
+        assert!(flood.iter().all(|origin| matches!(cluster.reply(1, *origin), Some(Ok(_)))));
     }
-    assert!(steps < 5, "{steps} steps");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::watch::MachineReader;
 use crate::watch::hub::AddressedFrame;
 use std::collections::VecDeque;
 
-/// Divisor for the part of a round's records that one read may use before the next one continues.
+/// Divisor for the part of a round's records that one read may use, and that the long reads get together.
 const TURN_DIVISOR: usize = 4;
 /// Bytes of replies after which a round reads no more large values.
 const ROUND_BYTES: usize = 4 << 20;
@@ -91,6 +91,8 @@ impl ZnodeClients {
             }
         }
 
+        // Restoring a watch takes several times as long as reading a record, and writes need many rounds.
+        self.records_left = self.records_left.min(self.round_records.div_ceil(TURN_DIVISOR));
         while self.records_left > 0 {
             let (origin, mut reading) = self.long_reads.pop_front()?;
             match self.take_turn(state, origin, &mut reading, usize::MAX, out) {
