@@ -146,10 +146,7 @@ func nativeLockKinds() kindTable {
 	}
 	candidate := forEach("native/Locks/Acquire", `parts{name:"$own/$n" `+election+`} wait:true claim`+second)
 	// These claims wait for only 64 locks, so they count as records.
-	var endOfWaits heavyRequest
-	if leaked := endOfClaims(4 * *memoryMiB * 64); leaked.locks > 10_000 {
-		endOfWaits = leaked
-	}
+	endOfWaits := heavyRequest{largeClaims: endOfClaims(4 * *memoryMiB * 64).locks}
 	query := func(ordinary, many, until string) loadGenerator {
 		return loadGenerator{
 			ordinary: rpc(ordinary, ownSession, sharedSession, leader).awaiting(until),
