@@ -22,6 +22,7 @@ func (g *bystanderGroup) startProbes(origins []bystanderOrigin) error {
 	if *server == "zookeeper" {
 		return nil
 	}
+	go g.measureTimer()
 	for _, origin := range origins {
 		name := fmt.Sprintf("probe-%s-%s", origin.user, origin.member.name())
 		err := retry(g.ctx, setupTimeout, func(ctx context.Context) error { return g.startProbesOf(ctx, origin, name) })
@@ -41,6 +42,11 @@ func (g *bystanderGroup) startProbesOf(ctx context.Context, origin bystanderOrig
 	if err != nil {
 		return err
 	}
+	// The first renewal logs in, which must not count as a wait of the first cell.
+	renewer := &leaseRenewer{client: client, lease: lease.ID}
+	if err := renewer.renew(ctx); err != nil {
+		return err
+	}
 
 	if isOarlock() {
 		sessions := oarlockpb.NewSessionsClient(client.ActiveConnection())
@@ -51,7 +57,7 @@ func (g *bystanderGroup) startProbesOf(ctx context.Context, origin bystanderOrig
 		request := &oarlockpb.KeepAliveRequest{Session: opened.GetSession()}
 		go g.probe(keepAlives, name, func(ctx context.Context) error { return errorOf(sessions.KeepAlive(ctx, request)) })
 	}
-	go g.probe(keepAlives, name, (&leaseRenewer{client: client, lease: lease.ID}).renew)
+	go g.probe(keepAlives, name, renewer.renew)
 	go g.probe(serializableReads, name, func(ctx context.Context) error {
 		return errorOf(client.Get(ctx, "/none", clientv3.WithSerializable()))
 	})
@@ -99,6 +105,15 @@ func (r *leaseRenewer) renew(ctx context.Context) (err error) {
 func (g *bystanderGroup) probe(kind waitKind, name string, operation func(context.Context) error) {
 	for pause(g.ctx, probeInterval) {
 		g.timeOperation(&g.probing, kind, name, operation)
+	}
+}
+
+// measureTimer records how late a timer is. That tells a stall of the whole machine from one of a member.
+func (g *bystanderGroup) measureTimer() {
+	for began := time.Now(); pause(g.ctx, probeInterval); began = time.Now() {
+		g.mutex.Lock()
+		g.latencies[ownTimer] = append(g.latencies[ownTimer], time.Since(began)-probeInterval)
+		g.mutex.Unlock()
 	}
 }
 

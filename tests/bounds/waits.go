@@ -22,6 +22,8 @@ const (
 	inLogOrder        waitKind = "writes and reads"
 	keepAlives        waitKind = "keep-alives"
 	serializableReads waitKind = "serializable reads"
+	// ownTimer has no limit, and only helps to explain a failure.
+	ownTimer waitKind = "timer"
 )
 
 // waitSummary describes the waits of one kind.
@@ -76,7 +78,8 @@ func (r heavyRequest) publishedWait() time.Duration {
 func (r *cellReport) checkWaits() {
 	require := func(kind waitKind, measure string, wait, limit time.Duration) {
 		if wait >= limit {
-			r.fail(fmt.Errorf("the %s of %s is %d ms, and not below %d", measure, kind, wait.Milliseconds(), limit.Milliseconds()))
+			r.fail(fmt.Errorf("the %s of %s is %d ms, and not below %d; the test's own timer was up to %d ms late",
+				measure, kind, wait.Milliseconds(), limit.Milliseconds(), r.waits[ownTimer].Longest.Milliseconds()))
 		}
 	}
 	for _, kind := range []waitKind{keepAlives, serializableReads} {
