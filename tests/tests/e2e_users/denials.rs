@@ -1,8 +1,10 @@
 //! Tests that a named user wins over the client certificate, and that each refusal names the command that permits it.
 
 use oarlock_client::op;
-use oarlock_client::recipes::queue::{PutOptions, Queue};
-use oarlock_proto::v1::{KeepAliveRequest, sessions_client::SessionsClient};
+use oarlock_client::recipes::queue::Queue;
+use oarlock_proto::v1::{
+    KeepAliveRequest, PutItemRequest, queues_client::QueuesClient, sessions_client::SessionsClient,
+};
 use oarlock_test_cluster::{Certificates, Cluster, CommandOutput, Oarlock, PATIENCE, binary};
 use std::process::Command;
 
@@ -124,21 +126,21 @@ async fn the_commands_in_refusals_permit_what_was_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_advised_grant_lets_a_program_fill_a_queue_and_another_lets_it_work() {
     let shell = RootShell::start().await;
+    let follow_advice = |refusal: &str| shell.succeeds(refusal.rsplit_once(", run: ").expect(refusal).1);
+
+    // The Rust library's `put` is a plain transaction, and the other libraries make this call.
+    let as_app = shell.cluster.members[0].channel_with(Some(&shell.files.tls("app"))).await;
+    let mut queues = QueuesClient::new(as_app.expect("it listens"));
+    let item = |delay_ms| PutItemRequest { path: "/mail".into(), delay_ms, ..PutItemRequest::default() };
+    follow_advice(queues.put(item(0)).await.expect_err("app has no role").message());
+    queues.put(item(3_600_000)).await.expect("the grant covers delayed items");
+    queues.put(item(0)).await.expect("the grant covers other items");
+
     let app = shell.files.client("app", &shell.cluster).await.expect("it connects");
-    let follow_advice = |refusal: oarlock_client::Error| {
-        shell.succeeds(refusal.to_string().rsplit_once(", run: ").expect("it has advice").1);
-    };
-
-    let queue = Queue::new(&app, "/mail");
-    follow_advice(queue.put("first").await.expect_err("app has no role"));
-    let delayed = PutOptions { delay: PATIENCE, ..PutOptions::default() };
-    queue.put_with("later", delayed).await.expect("the grant covers delayed items");
-    queue.put("first").await.expect("the grant covers other items");
-
     let session = app.session().open().await.expect("every user may");
-    let mut worker = queue.worker(&session, "one");
+    let mut worker = Queue::new(&app, "/mail").worker(&session, "one");
     let Err(refusal) = worker.claim().await else { panic!("app may not read") };
-    follow_advice(refusal);
+    follow_advice(&refusal.to_string());
     let item = worker.claim().await.expect("the grant covers claims");
     item.complete().await.expect("the grant covers the end of an item");
 }
