@@ -146,7 +146,10 @@ func nativeLockKinds() kindTable {
 	}
 	candidate := forEach("native/Locks/Acquire", `parts{name:"$own/$n" `+election+`} wait:true claim`+second)
 	// These claims wait for only 64 locks, so they count as records.
-	endOfWaits := heavyRequest{largeClaims: endOfClaims(4 * *memoryMiB * 64).locks}
+	var endOfWaits heavyRequest
+	if leaked := endOfClaims(4 * *memoryMiB * 64); leaked.locks > 10_000 {
+		endOfWaits = leaked
+	}
 	query := func(ordinary, many, until string) loadGenerator {
 		return loadGenerator{
 			ordinary: rpc(ordinary, ownSession, sharedSession, leader).awaiting(until),

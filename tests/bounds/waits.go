@@ -50,8 +50,7 @@ func (s waitSummary) String() string {
 type heavyRequest struct {
 	// deletedKeys go by a delete, and sessionKeys by the end of their session.
 	deletedKeys, sessionKeys, comparedKeys int
-	// largeClaims have the largest metadata, which the end of their session reads from disk.
-	locks, largeClaims, shards int
+	locks, shards                          int
 }
 
 // publishedWait returns the time for which the request may hold up other writes, by docs/limits.md. It is
@@ -64,7 +63,6 @@ func (r heavyRequest) publishedWait() time.Duration {
 		{r.sessionKeys, recordsMax, 10_000},
 		{r.comparedKeys, recordsMax, 50_000},
 		{r.locks, objectsMax, 1_000},
-		{r.largeClaims, recordsMax, 500},
 		{r.shards, objectsMax, 2_000},
 	} {
 		if count := part.count / *divisor; count > part.ordinaryMax {

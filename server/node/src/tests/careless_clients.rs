@@ -117,8 +117,10 @@ fn a_list_overtakes_the_lists_of_another_connection() {
 #[test]
 fn a_get_overtakes_lists_and_large_gets_that_have_a_connection_each() {
     for costly in [list(), read(range("large"))] {
-        let mut cluster = with_keys(|options| options.round_records = 256);
-        cluster.write(1, put("large", &"x".repeat(100_000)));
+        let mut cluster = with_keys(|options| options.round_records = 64);
+        let written = cluster.write(1, put("large", &"x".repeat(100_000)));
+        assert!(matches!(written, Some(Ok(_))), "{written:?}");
+
         let flood: Vec<Origin> = (100..300).map(|conn| cluster.ask(1, conn, costly.clone())).collect();
         let bystander = cluster.ask(1, BYSTANDER, read(range("k/1")));
 
