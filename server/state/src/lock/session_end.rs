@@ -36,9 +36,14 @@ pub(super) fn leave_queues(
 /// cause is the reason of the end.
 pub(crate) fn end_session(overlay: &mut EntryOverlay<'_>, session: SessionId, names: &[Bytes], cause: Cause) {
     let mut pending = PendingGrants::default();
+    let mut claims = 0;
     for name in names {
         let any = LockClaim { session, request: 0 };
         let mut positions = store::positions_of_session(overlay, name, any, usize::MAX).into_iter();
+        // A session may wait for few locks with very many claims.
+        claims += positions.len();
+        overlay.expect_lookups(claims);
+
         while let Some((_, position)) = positions.next() {
             pending.session_stays_attached = positions.len() > 0;
             let record = store::claim_at(overlay, name, position);

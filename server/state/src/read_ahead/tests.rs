@@ -230,3 +230,24 @@ fn the_end_of_a_session_and_its_weighing_need_few_seeks() {
         assert_eq!(machine.check(&stored.view), Ok(()));
     }
 }
+
+#[test]
+fn the_end_of_a_session_with_many_large_claims_for_one_lock_needs_few_seeks() {
+    fn wait_for_one_lock(name: Bytes) -> Command {
+        let Command::Lock(LockOp::Acquire(claim)) = acquire("one".into()) else { unreachable!() };
+        let number: u64 = String::from_utf8_lossy(&name[1..]).parse().expect("a slash and a number");
+        Command::Lock(LockOp::Acquire(Acquire {
+            claim: LockClaim { session: SESSION, request: 1 + number },
+            wait: true,
+            metadata: vec![0; 4_096].into(),
+            ..claim
+        }))
+    }
+
+    let (mut machine, mut stored) = full_session(wait_for_one_lock);
+    stored.seeks.set(0);
+    let close = Command::CloseSession { session: SESSION };
+    assert_eq!(run(&mut machine, &mut stored, [close].into_iter()), NAMES);
+    assert!(stored.seeks.get() < NAMES / 10, "{} seeks", stored.seeks.get());
+    assert_eq!(machine.check(&stored.view), Ok(()));
+}
