@@ -15,6 +15,7 @@ use oarlock_state::machine::range_delete::RangeDeleteCheck;
 use oarlock_state::{Mutation, RemovalScan};
 use oarlock_types::command::KeyRange;
 use oarlock_types::event::Keyspace;
+use oarlock_types::pool::PoolOp;
 use oarlock_types::tree::{TreeOp, ZooKeeperOp};
 use oarlock_types::{Command, Proposal};
 
@@ -213,6 +214,9 @@ fn may_be_dropped(proposal: &Proposal, origin: Origin) -> bool {
             txn.compare.iter().any(|compare| matches!(compare.range, KeyRange::Span { .. }))
         }
         Command::Txn(_) => true,
+        // A client that is shutting down may not wait for these, and its shards should still move on.
+        Command::Pool(PoolOp::Leave { .. } | PoolOp::Depart { .. } | PoolOp::Release { .. }) => false,
+        Command::Pool(_) => proposal.request.is_none(),
         // Nobody would use the session.
         Command::OpenSession(_) => proposal.request.is_none(),
         _ => false,

@@ -5,6 +5,7 @@ use crate::client_room::ClientRoom;
 use crate::options::CoreOptions;
 use crate::request::{Certainty, Consistency, MemberRequest, Origin, Refusal, WriteRequest};
 use oarlock_types::command::{KeyRange, KvOp, KvTxn, OpenSession, RangeQuery};
+use oarlock_types::pool::PoolOp;
 use oarlock_types::tree::acl::Identities;
 use oarlock_types::tree::op::ANY_VERSION;
 use oarlock_types::tree::{TreeOp, ZooKeeperOp};
@@ -74,7 +75,8 @@ fn cancelled_requests_are_not_executed() {
     let revision = cluster.revision(1);
     let op = TreeOp::Multi(vec![TreeOp::Delete { path: "/gone".into(), version: ANY_VERSION }; 100]);
     let multi = Command::ZooKeeper(ZooKeeperOp::Write { identities: Identities::default(), op });
-    let writes = [delete(0), multi].map(|command| MemberRequest::Write(WriteRequest::of(command)));
+    let pool = Command::Pool(PoolOp::Delete { pool: "pool".into(), force: true });
+    let writes = [delete(0), multi, pool].map(|command| MemberRequest::Write(WriteRequest::of(command)));
     for request in writes.into_iter().chain([list()]) {
         let origin = cluster.ask(1, GONE, request);
         cluster.settle();
