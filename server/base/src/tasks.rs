@@ -2,6 +2,8 @@
 //! nodes in one process and stop each of them.
 
 use std::future::Future;
+use std::io;
+use tokio::net::TcpListener;
 use tokio::runtime;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -53,6 +55,20 @@ impl Tasks {
     /// Creates a subgroup: it ends with this group, and can be stopped earlier on its own.
     pub fn subgroup(&self) -> Self {
         Self { runtime: self.runtime.clone(), tracker: self.tracker.clone(), stop: self.stop.child_token() }
+    }
+
+    /// Returns a clone that starts its tasks on another runtime.
+    pub fn on(&self, runtime: runtime::Handle) -> Self {
+        Self { runtime, ..self.clone() }
+    }
+
+    /// Lets this group's runtime wait for the listener's connections, instead of the one that has bound it.
+    ///
+    /// # Errors
+    /// The system cannot watch the socket.
+    pub fn adopt(&self, listener: TcpListener) -> io::Result<TcpListener> {
+        let _entered = self.runtime.enter();
+        TcpListener::from_std(listener.into_std()?)
     }
 
     /// Stops all tasks without waiting for their end.

@@ -253,7 +253,8 @@ impl Mailbox {
         Self { limits, state: lanes, waker: OnceLock::new(), refused: RefusedCounts::default() }
     }
 
-    /// Sets the function that wakes the core's thread. The runtime must call this once, before it adds any message.
+    /// Sets the function that wakes the core's thread. The runtime must call this once, before it first takes
+    /// the messages.
     pub(super) fn set_waker(&self, bell: CoreWaker) {
         let _ = self.waker.set(bell);
     }

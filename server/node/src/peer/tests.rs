@@ -95,7 +95,7 @@ async fn near(far: SocketAddr) -> (PeerTransport, SocketAddr, UnboundedReceiver<
     );
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it is bound");
-    transport.listen(listener, TransportSecurity::Clear);
+    transport.listen(listener, TransportSecurity::Clear).expect("it is bound");
     let member = |node, address: SocketAddr| ClusterMember {
         node,
         name: String::new(),

@@ -281,8 +281,13 @@ impl PeerTransport {
     }
 
     /// Accepts connections from members on this socket.
-    pub fn listen(&self, listener: TcpListener, opening: TransportSecurity) {
+    ///
+    /// # Errors
+    /// The system cannot watch the socket.
+    pub fn listen(&self, listener: TcpListener, opening: TransportSecurity) -> std::io::Result<()> {
+        let listener = self.shared.tasks.adopt(listener)?;
         self.shared.tasks.spawn(listener::run(self.clone(), listener, opening, self.logger.clone()));
+        Ok(())
     }
 
     /// Counters of all messages and bytes so far.

@@ -1,4 +1,4 @@
-//! Runs the core as a task, on the thread that also serves the sockets.
+//! Runs the core as a task, on a thread that also serves sockets.
 //!
 //! Between two rounds all other tasks of the thread run, so a round processes everything that has arrived in the
 //! meantime. At ordinary load, each write wakes every member several times, so waiting must be cheap:
@@ -32,8 +32,9 @@ pub(super) fn spawn(
     tasks: &Tasks,
     end: oneshot::Sender<ExitReason>,
 ) {
-    let mut waiter = InputWaiter::new(handle.mailbox());
     tasks.spawn(async move {
+        // The waiter's timer belongs to the runtime on which it is created. The first step looks into the mailbox anyway.
+        let mut waiter = InputWaiter::new(handle.mailbox());
         loop {
             match core_loop.step() {
                 StepResult::More => yield_now().await,

@@ -1,13 +1,11 @@
 //! A running member: its threads and tasks.
 //!
-//! | arrangement | the core runs | syncs of the log | sockets |
-//! | --- | --- | --- | --- |
-//! | compact | as a task beside the sockets, on the same thread | on a thread of their own | on that thread |
-//! | spread | on a thread of its own | on a thread of their own | on the runtime's threads |
+//! One thread runs the [core](crate::member_core), as a task beside the connections to other members. In the *compact*
+//! arrangement it serves the clients, too. In the *spread* one, up to four other threads do that. Passing a request to
+//! another thread costs more than executing it, so *compact* makes better use of two processor cores.
 //!
-//! In both, one thread runs the [core](crate::member_core). Two more threads do work that would delay the core: one
-//! applies heavy entries, and one writes the state to disk, handles snapshots and prepares files for the log. Passing a
-//! request to another thread costs more than executing it, so *compact* makes better use of two processor cores.
+//! Three more threads do work that would delay the core: one syncs the log, one applies heavy entries, and one writes the
+//! state to disk, handles snapshots and prepares files for the log.
 
 mod apply_thread;
 mod background;
@@ -16,6 +14,7 @@ mod clock;
 mod conflicts;
 mod core_loop;
 mod core_task;
+mod core_thread;
 mod halt_recovery;
 mod ledger_room;
 mod moved_members;
@@ -37,7 +36,7 @@ pub use self::space::Defragmenter;
 
 use self::background::{BackgroundJob, BackgroundQueue, BackgroundWorker};
 use self::conflicts::CallerConflicts;
-use self::core_loop::{CoreLoop, OutputTargets, StepResult};
+use self::core_loop::{CoreLoop, OutputTargets};
 use self::moved_members::MemberSearch;
 use self::opened_core::OpenedCore;
 use self::peer_events::MemberInbox;
@@ -54,7 +53,6 @@ use crate::peer::{HandshakeIdentity, PeerTransport, TransportOptions};
 use crate::request::{MemberReply, MemberRequest, MemberStatus};
 use crate::storage::snapshot::SnapshotStore;
 use crate::storage::table_damage::DamageAlarm;
-use crossbeam::sync::Parker;
 use oarlock_base::config::{Config, ThreadLayout, texts};
 use oarlock_base::net::dial::Dialer;
 use oarlock_base::observe::Metrics;
@@ -72,6 +70,8 @@ use tokio::sync::oneshot;
 
 /// Number of election timeouts without a leader after which a member searches for the others.
 const SEARCH_ELECTIONS: u64 = 5;
+/// Limit on the threads for clients. The core cannot keep more of them busy, and each request would wake an idle one.
+const CLIENT_THREADS_MAX: usize = 4;
 /// Version of the program.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -82,7 +82,10 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub fn tokio_runtime(arrangement: ThreadLayout) -> io::Result<Runtime> {
     match arrangement {
         ThreadLayout::Compact => Builder::new_current_thread().enable_all().build(),
-        ThreadLayout::Spread => Builder::new_multi_thread().enable_all().build(),
+        ThreadLayout::Spread => {
+            let cores = thread::available_parallelism().map_or(1, usize::from);
+            Builder::new_multi_thread().worker_threads(cores.min(CLIENT_THREADS_MAX)).enable_all().build()
+        }
     }
 }
 
@@ -145,7 +148,10 @@ impl MemberRuntime {
             // The conflicts are logged when they are first published.
             node.handle.publish_status(MemberStatus { conflicts: Vec::new(), ..*status });
         }
-        port.serve(config, &node.transport, &node.tasks, &node.metrics, &logger);
+        if let Err(error) = port.serve(config, &node.transport, &node.tasks, &node.metrics, &logger) {
+            node.close().await;
+            return Err(error);
+        }
         node.spawn_space_tasks(config, stores.clone(), &logger);
         node.spawn_scrubs(config, stores, local.clone(), &logger);
         node.spawn_upkeep(config, local, &logger);
@@ -182,8 +188,14 @@ impl MemberRuntime {
             conflicts,
             logger.clone(),
         ));
+        let (core_tasks, core_thread) = match config.arrangement {
+            ThreadLayout::Compact => (tasks.clone(), None),
+            ThreadLayout::Spread => {
+                core_thread::start(&tasks).map(|(tasks, thread)| (tasks, Some(thread)))?
+            }
+        };
         let snapshots = stores.snapshots.clone();
-        let transport = connect_members(config, local.clone(), &tasks, inbox.clone(), snapshots, logger);
+        let transport = connect_members(config, local.clone(), &core_tasks, inbox.clone(), snapshots, logger);
         transport.set_members(&identity.members, &[]);
 
         let (sync_thread, syncer) = sync_thread::start(handle.clone())?;
@@ -202,11 +214,9 @@ impl MemberRuntime {
         let tick = Duration::from_millis(config.timing.heartbeat_ms);
         let core_loop = CoreLoop::new(core, handle.clone(), targets, tick, logger.clone());
         let mut threads = vec![syncer, heavy, spawn_thread("oarlock-store", move || worker.run())?];
+        threads.extend(core_thread);
         let (end, ended) = oneshot::channel();
-        match config.arrangement {
-            ThreadLayout::Compact => core_task::spawn(core_loop, handle.clone(), &tasks, end),
-            ThreadLayout::Spread => threads.push(run_on_thread(core_loop, &handle, end)?),
-        }
+        core_task::spawn(core_loop, handle.clone(), &core_tasks, end);
 
         let ended = Some(ended);
         let data_dir = config.data_dir.clone();
@@ -403,29 +413,6 @@ fn handshake_identity(config: &Config, identity: &MemberIdentity) -> HandshakeId
         former_clusters: Vec::new(),
         dialer: Dialer::new(config.tls.outgoing_to_members()),
     }
-}
-
-/// Runs the core on a thread of its own.
-fn run_on_thread(
-    mut core_loop: CoreLoop,
-    handle: &Handle,
-    end: oneshot::Sender<ExitReason>,
-) -> Result<thread::JoinHandle<()>, MemberStartError> {
-    let parker = Parker::new();
-    let unparker = parker.unparker().clone();
-    handle.mailbox().set_waker(Box::new(move || unparker.unpark()));
-    spawn_thread("oarlock-core", move || {
-        loop {
-            match core_loop.step() {
-                StepResult::More => {}
-                StepResult::Idle => parker.park_deadline(core_loop.due()),
-                StepResult::Ended(exit_reason) => {
-                    let _ = end.send(exit_reason);
-                    return;
-                }
-            }
-        }
-    })
 }
 
 fn spawn_thread(

@@ -94,14 +94,17 @@ impl PeerPort {
         tasks: &Tasks,
         metrics: &Metrics,
         logger: &Logger,
-    ) {
+    ) -> Result<(), MemberStartError> {
         for (listener, is_secure) in self.listeners {
-            transport.listen(listener, opening(config, self.certificates.as_ref(), is_secure));
+            transport
+                .listen(listener, opening(config, self.certificates.as_ref(), is_secure))
+                .map_err(|source| MemberStartError::System { what: "cannot answer members", source })?;
         }
         if let Some(shelf) = self.certificates {
             metrics.certificates.note("members", &shelf);
             tasks.spawn(shelf.reload_changed_files(logger.new(o!("for" => "members"))));
         }
+        Ok(())
     }
 }
 
