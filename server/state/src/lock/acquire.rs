@@ -296,7 +296,7 @@ fn preempt(
 
     // Both are in the queue before the next leader is chosen. No lock-delay applies to a preempted leader.
     let mut pending = PendingGrants::default();
-    pending.end_hold(overlay, name, &leader, LockLoss::Preempted, 0);
+    pending.end_hold(overlay, name, &leader, LockLoss::Preempted);
     rejoin_queue(overlay, name, leader);
     pending.grant_all(overlay);
 

@@ -82,7 +82,7 @@ fn release(overlay: &mut EntryOverlay<'_>, holds: &[LockHold]) -> Result<LockRep
     for hold in holds {
         // A hold that is named twice no longer exists the second time.
         let record = find_hold(overlay, hold)?;
-        pending.end_hold(overlay, &hold.name, &record, LockLoss::Released, 0);
+        pending.end_hold(overlay, &hold.name, &record, LockLoss::Released);
     }
     pending.grant_all(overlay);
     Ok(LockReply::Done)
@@ -185,7 +185,7 @@ fn revoke(
     overlay.set_cause(Cause::Admin);
     match position {
         ClaimPosition::Waiting { .. } => leave_queues(overlay, name, &record, &mut pending),
-        ClaimPosition::Holding { .. } => pending.end_hold(overlay, name, &record, LockLoss::Revoked, 0),
+        ClaimPosition::Holding { .. } => pending.end_hold(overlay, name, &record, LockLoss::Revoked),
     }
     pending.grant_all(overlay);
     Ok(LockReply::Done)
@@ -255,7 +255,7 @@ fn handoff(
     };
     let successor = store::claim_at(overlay, name, position);
     let mut pending = PendingGrants::default();
-    pending.end_hold(overlay, name, &leader, LockLoss::HandedOff, 0);
+    pending.end_hold(overlay, name, &leader, LockLoss::HandedOff);
     grants::grant(overlay, name, successor, &mut BTreeSet::new());
     let ticket = overlay.revision();
     rejoin_queue(overlay, name, ClaimRecord { ticket, ..leader });

@@ -39,11 +39,22 @@ impl PendingGrants {
         name: &Bytes,
         record: &ClaimRecord,
         loss: LockLoss,
+    ) {
+        store::remove_holder_record(overlay, name, record);
+        self.finish_hold(overlay, name, record, loss, 0);
+    }
+
+    /// Ends a hold whose record is removed already.
+    pub(super) fn finish_hold(
+        &mut self,
+        overlay: &mut EntryOverlay<'_>,
+        name: &Bytes,
+        record: &ClaimRecord,
+        loss: LockLoss,
         mut withheld_until_ms: u64,
     ) {
         overlay.counters.show_deadline(&mut withheld_until_ms);
         let at = overlay.change();
-        store::remove_holder_record(overlay, name, record);
         self.delete_position(overlay, name, record.claim);
         let (claim, token) = (record.claim, record.token);
         record_event(overlay, at, name, LockEvent::Lost { claim, token, loss, withheld_until_ms });
@@ -53,8 +64,13 @@ impl PendingGrants {
 
     /// Takes a claim out of the queue of one lock.
     pub(super) fn leave_queue(&mut self, overlay: &mut EntryOverlay<'_>, name: &Bytes, record: &ClaimRecord) {
-        let at = overlay.change();
         store::remove_waiter_record(overlay, name, record);
+        self.finish_wait(overlay, name, record);
+    }
+
+    /// Ends a wait whose record is removed already.
+    pub(super) fn finish_wait(&mut self, overlay: &mut EntryOverlay<'_>, name: &Bytes, record: &ClaimRecord) {
+        let at = overlay.change();
         self.delete_position(overlay, name, record.claim);
         let ClaimRecord { claim, ticket, priority, .. } = *record;
         record_event(overlay, at, name, LockEvent::Left { claim, ticket, priority });

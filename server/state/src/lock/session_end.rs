@@ -39,20 +39,26 @@ pub(crate) fn end_session(overlay: &mut EntryOverlay<'_>, session: SessionId, na
     let mut claims = 0;
     for name in names {
         let any = LockClaim { session, request: 0 };
-        let mut positions = store::positions_of_session(overlay, name, any, usize::MAX).into_iter();
+        let mut positions = store::positions_of_session(overlay, name, any, usize::MAX);
+        if crate::planted("keep_dead_waiters") {
+            positions.retain(|(_, position)| matches!(position, ClaimPosition::Holding { .. }));
+        }
         // A session may wait for few locks with very many claims.
         claims += positions.len();
         overlay.expect_lookups(claims);
 
-        while let Some((_, position)) = positions.next() {
-            pending.session_stays_attached = positions.len() > 0;
-            let record = store::claim_at(overlay, name, position);
-            if crate::planted("keep_dead_waiters") && matches!(position, ClaimPosition::Waiting { .. }) {
-                continue;
-            }
-            match position {
+        // Reading ahead needs the order of the stored records. The events have the order of the session's requests.
+        positions.sort_by_cached_key(|(_, position)| store::claim_key(name, *position));
+        let mut records: Vec<ClaimRecord> =
+            positions.into_iter().map(|(_, position)| remove_record(overlay, name, position)).collect();
+        records.sort_unstable_by_key(|record| record.claim.request);
+
+        let mut records = records.into_iter();
+        while let Some(record) = records.next() {
+            pending.session_stays_attached = records.len() > 0;
+            match record.position() {
                 // The claim's other queues are among the names, too.
-                ClaimPosition::Waiting { .. } => pending.leave_queue(overlay, name, &record),
+                ClaimPosition::Waiting { .. } => pending.finish_wait(overlay, name, &record),
                 ClaimPosition::Holding { .. } => {
                     end_hold_of_session(overlay, name, record, cause, &mut pending)
                 }
@@ -63,6 +69,20 @@ pub(crate) fn end_session(overlay: &mut EntryOverlay<'_>, session: SessionId, na
         return;
     }
     pending.grant_all(overlay);
+}
+
+/// Removes the record of a claim. Returns it without its large parts, unless it may be withheld.
+fn remove_record(overlay: &mut EntryOverlay<'_>, name: &[u8], position: ClaimPosition) -> ClaimRecord {
+    let record = store::claim_at(overlay, name, position);
+    match position {
+        ClaimPosition::Waiting { .. } => store::remove_waiter_record(overlay, name, &record),
+        ClaimPosition::Holding { .. } => store::remove_holder_record(overlay, name, &record),
+    }
+
+    if matches!(position, ClaimPosition::Holding { .. }) && record.lock_delay_ms > 0 {
+        return record;
+    }
+    ClaimRecord { together: Vec::new(), metadata: Bytes::new(), ..record }
 }
 
 fn end_hold_of_session(
@@ -79,11 +99,11 @@ fn end_hold_of_session(
         Cause::Admin => LockLoss::Revoked,
     };
     if loss != LockLoss::Expired || record.lock_delay_ms == 0 {
-        pending.end_hold(overlay, name, &record, loss, 0);
+        pending.finish_hold(overlay, name, &record, loss, 0);
         return;
     }
     let until_ms = overlay.log_ms().saturating_add(record.lock_delay_ms);
-    pending.end_hold(overlay, name, &record, loss, until_ms);
+    pending.finish_hold(overlay, name, &record, loss, until_ms);
     store::withhold(overlay, name, &ClaimRecord { until_ms, ..record });
 }
 

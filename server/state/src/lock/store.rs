@@ -25,13 +25,17 @@ pub(super) fn position(view: &dyn View, name: &[u8], claim: LockClaim) -> Option
     view.get(&layout::position(name, claim)).map(|record| ClaimPosition::decode(&record))
 }
 
-/// The claim at a position.
-pub(super) fn claim_at(view: &dyn View, name: &[u8], position: ClaimPosition) -> ClaimRecord {
-    let key = match position {
+/// Full key of the claim at a position.
+pub(super) fn claim_key(name: &[u8], position: ClaimPosition) -> Bytes {
+    match position {
         ClaimPosition::Waiting { priority, ticket } => layout::queued(name, priority, ticket),
         ClaimPosition::Holding { token, ticket } => layout::holder(name, token, ticket),
-    };
-    match view.get(&key) {
+    }
+}
+
+/// The claim at a position.
+pub(super) fn claim_at(view: &dyn View, name: &[u8], position: ClaimPosition) -> ClaimRecord {
+    match view.get(&claim_key(name, position)) {
         Some(record) => ClaimRecord::decode(&record),
         None => damaged("seat in an object", format_args!("nothing is at {position:?} of {name:?}")),
     }

@@ -237,7 +237,8 @@ fn the_end_of_a_session_with_many_large_claims_for_one_lock_needs_few_seeks() {
         let Command::Lock(LockOp::Acquire(claim)) = acquire("one".into()) else { unreachable!() };
         let number: u64 = String::from_utf8_lossy(&name[1..]).parse().expect("a slash and a number");
         Command::Lock(LockOp::Acquire(Acquire {
-            claim: LockClaim { session: SESSION, request: 1 + number },
+            // Concurrent requests arrive in another order than they were numbered.
+            claim: LockClaim { session: SESSION, request: 1 + number * 389 % NAMES as u64 },
             wait: true,
             metadata: vec![0; 4_096].into(),
             ..claim
