@@ -23,10 +23,32 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Options of jemalloc: freed memory is returned to the system after a second, and all threads share one arena. With
 /// them, three members need an eighth less memory and the same processor time.
+///
+/// The last option lets even one page be cut from a free extent of 64 MiB. By default, jemalloc takes new pages from the
+/// system instead of cutting up an extent that is over 64 times as large as the request.
 #[cfg(feature = "jemalloc")]
 #[allow(unsafe_code, reason = "jemalloc looks for this name, and nothing else has it")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-pub static ALLOCATOR_OPTIONS: &[u8; 47] = b"dirty_decay_ms:1000,muzzy_decay_ms:0,narenas:1\0";
+pub static ALLOCATOR_OPTIONS: &[u8; 75] =
+    b"dirty_decay_ms:1000,muzzy_decay_ms:0,narenas:1,lg_extent_max_active_fit:14\0";
+
+/// Lets jemalloc keep a large free extent for a second, like any other freed memory. The values of a long list merge into
+/// such an extent when they are freed. By default, one of 8 MiB goes back to the system at once, and the next list pays a
+/// page fault for each value. Single allocations of 8 MiB or more have their own arena, which still keeps nothing.
+#[cfg(feature = "jemalloc")]
+#[allow(unsafe_code, reason = "jemalloc creates its first arena before it applies the option of this name")]
+fn keep_large_free_extents(memory_limit_bytes: usize) {
+    use std::ptr::null_mut;
+
+    // The memory comes from the quarter of the limit that stays free for the allocator.
+    let mut threshold_bytes: usize = (memory_limit_bytes / 16).clamp(8 << 20, 64 << 20);
+    let name = c"arena.0.oversize_threshold";
+    // SAFETY: the setting is a `size_t`, and jemalloc reads the name and the value only during the call.
+    unsafe {
+        let value = (&raw mut threshold_bytes).cast();
+        tikv_jemalloc_sys::mallctl(name.as_ptr(), null_mut(), null_mut(), value, size_of::<usize>());
+    }
+}
 
 /// Makes the system's allocator, which RocksDB uses, return large blocks at once. Otherwise it keeps megabytes for
 /// each thread, which no limit counts. It may keep 4 MiB in all, so that the buffers of each new table need no new pages.
@@ -51,6 +73,9 @@ fn main() -> ExitCode {
         Err(ConfigError::CommandLine(error)) => error.exit(),
         Err(error) => return wrong_settings(error.to_string()),
     };
+    #[cfg(feature = "jemalloc")]
+    keep_large_free_extents(config.memory.limit_bytes);
+
     let (logger, lines) = log::start(config.logging);
     fatal::abort_on_panic(logger.clone(), lines.clone());
     let code =
