@@ -26,7 +26,10 @@ const FRAME_BYTES: usize = 16_384;
 const WINDOW_MAX: i64 = 0x7fff_ffff;
 /// Number of bytes that wait for the socket before no further frames are made ready. Too low: more system calls for
 /// large responses. Too high: memory for clients that do not read.
-const READY_BYTES: usize = 64 << 10;
+const READY_BYTES: usize = 60 << 10;
+/// Number of waiting bytes at which a response's frame is cut. The kernel passes a little less than 64 KiB through its
+/// network stack as one packet, and the short rest of a longer write would need a second one.
+const PACKET_BYTES: usize = 62 << 10;
 /// Capacity up to which an empty buffer is kept. Larger ones are freed, because most connections are idle most of the
 /// time.
 const KEPT_BYTES: usize = 4096;
@@ -377,7 +380,8 @@ impl Outgoing {
     /// Makes as much of a response message ready as the client's windows allow. Returns true if that is all of it.
     fn send(&mut self, answer: &mut UnsentMessage) -> bool {
         while !answer.rest.is_empty() {
-            let room = self.window.min(answer.window).max(0) as usize;
+            let packet_room = PACKET_BYTES.saturating_sub(self.ready.len() - self.written + HEAD_BYTES);
+            let room = packet_room.min(self.window.min(answer.window).max(0) as usize);
             if room == 0 || self.is_full() {
                 return false;
             }
@@ -424,5 +428,29 @@ impl Outgoing {
             self.is_flushed = true;
         }
         Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+    use tonic::Response;
+
+    #[test]
+    fn each_write_of_a_long_response_fills_one_packet() {
+        for frame_bytes in [FRAME_BYTES, 1 << 20] {
+            let mut outgoing =
+                Outgoing { frame_bytes, window: 1 << 20, stream_window: 1 << 20, ..Outgoing::default() };
+            outgoing.open(1);
+            outgoing.answer(1, Ok(Response::new(Bytes::from(vec![0; 500_000]).into())));
+
+            let mut writes = Vec::new();
+            while outgoing.is_backed_up() {
+                writes.push(std::mem::take(&mut outgoing.ready).len());
+                outgoing.go_on();
+            }
+            assert_eq!(writes, [PACKET_BYTES; 7]);
+        }
     }
 }
