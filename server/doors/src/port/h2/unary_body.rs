@@ -2,7 +2,7 @@
 //! in memory twice, and keep the thread from all other work meanwhile.
 
 use super::frame;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use oarlock_base::ledger::{Charge, ClientAccount};
 use prost::Message;
 use tonic::Status;
@@ -15,7 +15,7 @@ pub struct UnaryBody {
 }
 
 struct LaterParts {
-    parts: Box<dyn Iterator<Item = Vec<u8>> + Send>,
+    parts: Box<dyn Iterator<Item = Bytes> + Send>,
     /// Memory of the records from which the parts are made.
     memory_bytes: usize,
     _charge: Option<Charge>,
@@ -43,7 +43,7 @@ impl UnaryBody {
     pub fn in_parts(
         length: usize,
         memory_bytes: usize,
-        parts: impl Iterator<Item = Vec<u8>> + Send + 'static,
+        parts: impl Iterator<Item = Bytes> + Send + 'static,
     ) -> Result<Self, Status> {
         let later = LaterParts { parts: Box::new(parts), memory_bytes, _charge: None };
         Ok(Self { encoded: Bytes::copy_from_slice(&frame::prefix(length)?), later: Some(Box::new(later)) })
@@ -65,16 +65,22 @@ impl UnaryBody {
         self.encoded.is_empty()
     }
 
-    /// Removes the next bytes, at most `bytes_max` of them. They may be fewer, although more follow.
-    pub(crate) fn take(&mut self, bytes_max: usize) -> Bytes {
-        let taken = self.encoded.split_to(bytes_max.min(self.encoded.len()));
-        if self.encoded.is_empty()
-            && let Some(later) = &mut self.later
-            && let Some(part) = later.parts.find(|part| !part.is_empty())
-        {
-            self.encoded = part.into();
+    /// Moves the next `bytes_max` bytes to the end of `out`, or all the rest if that is less.
+    pub(crate) fn append_to(&mut self, out: &mut Vec<u8>, bytes_max: usize) {
+        let mut left = bytes_max;
+        while left > 0 && !self.encoded.is_empty() {
+            let count = left.min(self.encoded.len());
+            out.extend_from_slice(&self.encoded[..count]);
+            self.encoded.advance(count);
+            left -= count;
+
+            if self.encoded.is_empty()
+                && let Some(later) = &mut self.later
+                && let Some(part) = later.parts.find(|part| !part.is_empty())
+            {
+                self.encoded = part;
+            }
         }
-        taken
     }
 
     /// Encodes all the rest.
@@ -94,13 +100,13 @@ mod tests {
     #[test]
     fn parts_arrive_whole_through_any_window() {
         for window in 1..8 {
-            let parts = ["", "abc", "", "", "defgh", ""].map(Vec::from);
+            let parts = ["", "abc", "", "", "defgh", ""].map(Bytes::from);
             let mut body = UnaryBody::in_parts(8, 0, parts.into_iter()).expect("short");
             let mut sent = Vec::new();
             while !body.is_empty() {
-                let taken = body.take(window);
-                assert!((1..=window).contains(&taken.len()));
-                sent.extend_from_slice(&taken);
+                let expected = (sent.len() + window).min(13);
+                body.append_to(&mut sent, window);
+                assert_eq!(sent.len(), expected);
             }
             assert_eq!(sent, b"\0\0\0\0\x08abcdefgh");
         }

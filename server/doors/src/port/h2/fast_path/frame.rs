@@ -63,6 +63,17 @@ pub(super) fn put(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: 
     out.extend_from_slice(payload);
 }
 
+/// Appends a DATA frame to `out`, whose payload `append_payload` adds. Returns the length of the payload.
+pub(super) fn put_data(out: &mut Vec<u8>, stream: u32, append_payload: impl FnOnce(&mut Vec<u8>)) -> usize {
+    let start = out.len();
+    FrameHeader { length: 0, kind: DATA, flags: 0, stream }.put(out);
+    append_payload(out);
+
+    let length = out.len() - start - HEAD_BYTES;
+    out[start..start + 3].copy_from_slice(&(length as u32).to_be_bytes()[1..]);
+    length
+}
+
 /// Appends a header block to `out`, in frames whose payload has at most `bytes_max`.
 pub(super) fn put_headers(out: &mut Vec<u8>, stream: u32, ends_stream: bool, block: &[u8], bytes_max: usize) {
     let (first, mut rest) = block.split_at(block.len().min(bytes_max));
@@ -84,6 +95,18 @@ pub(super) fn put_window(out: &mut Vec<u8>, stream: u32, bytes: u32) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_data_frame_gets_the_length_of_its_payload() {
+        let payload = vec![7; 70_000];
+        let mut expected = vec![1, 2];
+        put(&mut expected, DATA, 0, 5, &payload);
+
+        let mut out = vec![1, 2];
+        let length = put_data(&mut out, 5, |out| out.extend_from_slice(&payload));
+        assert_eq!(length, payload.len());
+        assert!(out == expected);
+    }
 
     #[test]
     fn long_headers_take_several_frames() {

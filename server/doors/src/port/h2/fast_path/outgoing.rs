@@ -5,7 +5,7 @@
 
 use super::frame::{
     CONTINUATION, DATA, END_STREAM, FrameHeader, GOAWAY, HEAD_BYTES, HEADERS, PUSH_PROMISE, RST_STREAM, put,
-    put_headers, put_window,
+    put_data, put_headers, put_window,
 };
 use super::hpack;
 use crate::port::h2::UnaryBody;
@@ -385,10 +385,11 @@ impl Outgoing {
             if room == 0 || self.is_full() {
                 return false;
             }
-            let part = answer.rest.take(room.min(self.frame_bytes));
-            put(&mut self.ready, DATA, 0, answer.stream, &part);
-            self.window -= part.len() as i64;
-            answer.window -= part.len() as i64;
+            let bytes_max = room.min(self.frame_bytes);
+            let length =
+                put_data(&mut self.ready, answer.stream, |out| answer.rest.append_to(out, bytes_max));
+            self.window -= length as i64;
+            answer.window -= length as i64;
         }
         put_headers(&mut self.ready, answer.stream, true, TRAILERS, self.frame_bytes);
         true
