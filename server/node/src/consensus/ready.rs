@@ -12,7 +12,7 @@ use bytes::Bytes;
 use oarlock_state::test_assert;
 use oarlock_types::{LogEntry, MemberId};
 use prost_raft::Message as _;
-use raft::eraftpb::{HardState, Message, MessageType};
+use raft::eraftpb::{Entry, HardState, Message, MessageType};
 use std::mem::take;
 
 /// Work that the caller must do now.
@@ -41,6 +41,7 @@ pub struct Ready {
 /// A round that continues when its snapshot is installed.
 pub(super) struct PendingInstall {
     ready: raft::Ready,
+    new_entries: Vec<Entry>,
     promises: Vec<(MemberId, Bytes)>,
 }
 
@@ -69,6 +70,7 @@ impl Replica {
         // Only a leader has messages here. It may send entries before they are on its own disk, because it counts
         // itself towards their majority only after its sync.
         let mut ready = self.raw.ready();
+        let new_entries = ready.take_entries();
         let (mut send, send_snapshots) = encode(ready.take_messages());
         let install = (!ready.snapshot().is_empty()).then(|| meta_of(ready.snapshot()));
 
@@ -83,9 +85,9 @@ impl Replica {
             // The log must stay as it is until the state is replaced. `installed` continues this round.
             test_assert!(committed.is_empty() && self.held_back.is_empty(), "a snapshot comes alone");
             let promises = encode(ready.take_persisted_messages()).0;
-            self.installing = Some(PendingInstall { ready, promises });
+            self.installing = Some(PendingInstall { ready, new_entries, promises });
         } else {
-            send.append(&mut self.write(ready)?);
+            send.append(&mut self.write(ready, new_entries)?);
         }
 
         // Early entries come last: they follow the durable ones, and are read from the log that was just written.
@@ -136,7 +138,11 @@ impl Replica {
     }
 
     /// Writes the entries and hard state of a `Ready`. Returns the messages that need not wait for the disk.
-    fn write(&mut self, mut ready: raft::Ready) -> StorageResult<Vec<(MemberId, Bytes)>> {
+    fn write(
+        &mut self,
+        mut ready: raft::Ready,
+        new_entries: Vec<Entry>,
+    ) -> StorageResult<Vec<(MemberId, Bytes)>> {
         let is_new_vote = ready
             .hs()
             .is_some_and(|new| (new.term, new.vote) != (self.hard_state.term, self.hard_state.vote));
@@ -148,7 +154,7 @@ impl Replica {
         // A sync releases the promises of all rounds up to a number. Out of order, it would release some too early.
         assert!(number > self.written, "rounds are written in order");
         // The entries are readable from here on, but not yet durable.
-        self.append(&ready)?;
+        self.append(&ready, new_entries)?;
         self.written = number;
 
         if is_new_vote && self.leads() {
@@ -179,7 +185,7 @@ impl Replica {
     /// # Panics
     /// No snapshot was to be installed, or a different one.
     pub fn installed(&mut self, index: u64) -> StorageResult<Vec<(MemberId, Bytes)>> {
-        let PendingInstall { ready, promises } =
+        let PendingInstall { ready, new_entries, promises } =
             self.installing.take().expect("a snapshot was to be installed");
         let snapshot = meta_of(ready.snapshot());
         assert_eq!(index, snapshot.index, "another snapshot was to be installed");
@@ -190,7 +196,7 @@ impl Replica {
         // them yet.
         let hard_state = HardState { commit: index, ..self.hard_state.clone() };
         self.raw.mut_store().log.reset(index, snapshot.term, &hard_state)?;
-        self.append(&ready)?;
+        self.append(&ready, new_entries)?;
 
         // The promises acknowledge the snapshot and these entries, and the caller sends them at once.
         self.raw.mut_store().log.sync()?;
@@ -218,11 +224,11 @@ impl Replica {
 
     /// Writes entries and hard state together. A commit index that changed alone is written at most once per tick and
     /// not during a sync, or along with the next other write: it can be recovered from the other members.
-    fn append(&mut self, ready: &raft::Ready) -> StorageResult<()> {
+    fn append(&mut self, ready: &raft::Ready, new_entries: Vec<Entry>) -> StorageResult<()> {
         self.note_hard_state(ready);
         let is_commit_due = self.commit_written_tick != self.ticks && !self.is_syncing();
         let is_due = ready.must_sync() || is_commit_due;
-        if ready.entries().is_empty() && !(self.hard_state_changed && is_due) {
+        if new_entries.is_empty() && !(self.hard_state_changed && is_due) {
             return Ok(());
         }
 
@@ -234,7 +240,7 @@ impl Replica {
             log.append(&[], hard_state.as_ref())?;
             log.sync()?;
         }
-        log.append(ready.entries(), hard_state.as_ref())?;
+        log.append_owned(new_entries, hard_state.as_ref())?;
         self.hard_state_changed = false;
         Ok(())
     }

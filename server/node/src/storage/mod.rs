@@ -185,6 +185,10 @@ pub trait LogStore: Send {
     /// Writes entries and the hard state. The entries replace everything from the first one's index on. The next sync
     /// makes all of it durable.
     fn append(&mut self, entries: &[Entry], hard_state: Option<&HardState>) -> StorageResult<()>;
+    /// Like [`append`](Self::append), but a log that keeps the entries in memory need not copy them.
+    fn append_owned(&mut self, entries: Vec<Entry>, hard_state: Option<&HardState>) -> StorageResult<()> {
+        self.append(&entries, hard_state)
+    }
     /// Secures the disk space for the next [`append`](Self::append), whose entries have these bytes of data and context.
     /// Returns false if the disk is full. Some space always remains for hard states and empty entries.
     fn reserve(&mut self, _entry_bytes: &mut dyn Iterator<Item = usize>) -> bool {

@@ -258,6 +258,10 @@ impl LogStore for SegmentedLog {
     }
 
     fn append(&mut self, entries: &[Entry], hard_state: Option<&HardState>) -> StorageResult<()> {
+        self.append_owned(entries.to_vec(), hard_state)
+    }
+
+    fn append_owned(&mut self, entries: Vec<Entry>, hard_state: Option<&HardState>) -> StorageResult<()> {
         if let Some(first) = entries.first() {
             assert!(
                 self.base.0 < first.index && first.index <= self.entry_index.next_index(),

@@ -105,25 +105,25 @@ impl SegmentedLog {
         RecordEncoder { seed: active(&mut self.segments).seed, durable }
     }
 
-    fn buffer_entry(&mut self, entry: &Entry) -> StorageResult<()> {
-        let bytes = record::entry_record_bytes(entry);
+    fn buffer_entry(&mut self, entry: Entry) -> StorageResult<()> {
+        let bytes = record::entry_record_bytes(&entry);
         self.make_room(bytes)?;
         let offset = self.end + self.buffer.len() as u64;
         let encoder = self.encoder();
-        encoder.entry(entry, &mut self.buffer);
+        encoder.entry(&entry, &mut self.buffer);
         let slot = EntryLocation {
             term: entry.term,
             sequence: active(&mut self.segments).sequence,
             offset: u32::try_from(offset).expect("segments are smaller than 4 GiB"),
             bytes: u32::try_from(bytes).expect("limits keep entries below 4 GiB"),
         };
-        self.entry_index.put(entry.clone(), slot);
+        self.entry_index.put(entry, slot);
         Ok(())
     }
 
     pub(super) fn write_batch(
         &mut self,
-        entries: &[Entry],
+        entries: Vec<Entry>,
         hard_state: Option<&HardState>,
     ) -> StorageResult<()> {
         for entry in entries {
