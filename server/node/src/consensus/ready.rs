@@ -69,8 +69,7 @@ impl Replica {
 
         // Only a leader has messages here. It may send entries before they are on its own disk, because it counts
         // itself towards their majority only after its sync.
-        let mut ready = self.raw.ready();
-        let new_entries = ready.take_entries();
+        let (mut ready, new_entries) = self.take_ready();
         let (mut send, send_snapshots) = encode(ready.take_messages());
         let install = (!ready.snapshot().is_empty()).then(|| meta_of(ready.snapshot()));
 
@@ -97,6 +96,22 @@ impl Replica {
             committed.append(&mut self.hand_out(early)?);
         }
         Ok(Some(Ready { send, send_snapshots, reads, failed_reads, want_snapshot, install, committed }))
+    }
+
+    /// Takes a `Ready` from the raft crate, and the entries to write. The entries in the `Ready` itself have no data.
+    ///
+    /// The crate would copy its unwritten entries into the `Ready`, and drop the originals when it gets that back. So
+    /// their data is moved out first. Nothing misses it: the crate is not driven in between, its messages have their
+    /// own copies, and it returns only durable entries as committed.
+    fn take_ready(&mut self) -> (raft::Ready, Vec<Entry>) {
+        let log = &mut self.raw.raft.raft_log;
+        let mut new_entries = Vec::with_capacity(log.unstable.entries.len());
+        for entry in &mut log.unstable.entries {
+            assert!(entry.index > log.persisted, "an unwritten entry is not durable");
+            let data = take(&mut entry.data);
+            new_entries.push(Entry { data, ..entry.clone() });
+        }
+        (self.raw.ready(), new_entries)
     }
 
     /// Returns whether [`ready`](Self::ready) would return work now.
