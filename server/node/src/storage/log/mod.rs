@@ -43,6 +43,7 @@ use self::spares::{FileCreation, SpareFiles};
 use super::disk::{Disk, RealDisk};
 use super::{LogRoom, LogStore, StorageError, StorageResult, SyncWork, damaged, io_error};
 use raft::eraftpb::{Entry, HardState};
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -240,15 +241,15 @@ impl LogStore for SegmentedLog {
         let mut bytes = 0;
         for index in low..high {
             let entry = match (self.entry_index.recent(index), self.entry_index.location(index)) {
-                (Some(entry), _) => entry.clone(),
-                (None, Some(slot)) => self.read_entry(index, slot)?,
+                (Some(entry), _) => Cow::Borrowed(entry),
+                (None, Some(slot)) => Cow::Owned(self.read_entry(index, slot)?),
                 (None, None) => unreachable!("the range was checked above"),
             };
             bytes += entry_bytes(&entry) as u64;
             if bytes > bytes_max && !entries.is_empty() {
                 break;
             }
-            entries.push(entry);
+            entries.push(entry.into_owned());
         }
         Ok(entries)
     }
