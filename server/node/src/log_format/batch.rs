@@ -13,8 +13,9 @@ use prost::encoding::{DecodeContext, decode_key, message, skip_field, uint64};
 const STAMP: u32 = 1;
 const PROPOSALS: u32 = 2;
 const WALL: u32 = 3;
-/// Usual upper limit on the bytes of a proposal besides its content.
-const FIELDS_BYTES: usize = 64;
+/// Usual upper limit on the bytes of a proposal besides its content: its id, a request id, a user's name, the keys and
+/// lengths of its fields, and the entry's stamp.
+const FIELDS_BYTES: usize = 160;
 
 /// Encodes the payload of a log entry: proposals in order, and the leader's stamp.
 pub fn encode_batch(stamp: EntryStamp, proposals: &[Proposal]) -> Bytes {
