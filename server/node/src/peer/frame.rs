@@ -9,9 +9,11 @@
 
 use crate::consensus::options::ENTRY_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use oarlock_proto::unstable::peer::Envelope;
+use oarlock_proto::unstable::peer::{Envelope, envelope::Body};
 use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
 use std::io;
+use std::ops::Range;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -27,6 +29,11 @@ const READ_BYTES: usize = 64 * 1024;
 /// Payloads up to this size are copied out of the read buffer. Parts of them may be kept for long, for example as
 /// recent events, and would otherwise keep the whole buffer in memory. The next read would also need a new buffer.
 const COPIED_BYTES_MAX: usize = 4096;
+/// Sizes of the Raft messages that are sent without a copy. A smaller one is not worth a write of its own, and a larger
+/// one may not fit into a frame together with its envelope.
+const UNCOPIED_BYTES: Range<usize> = (32 << 10)..(FRAME_BYTES_MAX - 16);
+/// Field number of `Envelope.raft`.
+const RAFT_FIELD: u32 = 1;
 
 // Entries that are too large for the log are refused before they are sent.
 const _: () = assert!(FRAME_BYTES_MAX > ENTRY_BYTES_MAX + 2 * BATCH_BYTES);
@@ -144,7 +151,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         } else {
             self.buffer.split_to(length).freeze()
         };
-        if crc != checksum(&payload) {
+        if crc != checksum(&payload, &[]) {
             return Err(FrameError::Damaged { length });
         }
         Ok(Some(payload))
@@ -157,14 +164,20 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 /// # Panics
 /// The payload is larger than [`FRAME_BYTES_MAX`], which limits elsewhere prevent.
 pub fn put_frame(out: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) {
+    put_frame_before(out, &[], fill);
+}
+
+/// Appends a frame without `tail`, the end of its payload.
+fn put_frame_before(out: &mut Vec<u8>, tail: &[u8], fill: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     out.put_bytes(0, HEADER_BYTES);
     fill(out);
-    let payload = &out[start + HEADER_BYTES..];
-    assert!(payload.len() <= FRAME_BYTES_MAX, "a frame of {} bytes was about to be sent", payload.len());
-    let (length, crc) = (payload.len() as u32, checksum(payload));
+    let head = &out[start + HEADER_BYTES..];
+    let length = head.len() + tail.len();
+    assert!(length <= FRAME_BYTES_MAX, "a frame of {length} bytes was about to be sent");
+    let crc = checksum(head, tail);
     let mut header = &mut out[start..start + HEADER_BYTES];
-    header.put_u32_le(length);
+    header.put_u32_le(length as u32);
     header.put_u32_le(crc);
 }
 
@@ -200,6 +213,32 @@ pub fn put_envelopes(out: &mut Vec<u8>, envelopes: &[Envelope]) -> usize {
     lost
 }
 
+/// Returns the envelope's Raft message if it is large enough to be sent without a copy.
+pub(super) fn uncopied_message(envelope: &Envelope) -> Option<&[u8]> {
+    let Envelope { body: Some(Body::Raft(message)) } = envelope else { return None };
+    UNCOPIED_BYTES.contains(&message.len()).then_some(&message[..])
+}
+
+/// Like [`put_envelopes`], but leaves out the [`uncopied_message`] of the last envelope. Also returns these bytes, which
+/// must be sent right after `out`.
+pub(super) fn put_envelopes_before_tail<'a>(
+    out: &mut Vec<u8>,
+    envelopes: &'a [Envelope],
+) -> (usize, &'a [u8]) {
+    if let Some((last, earlier)) = envelopes.split_last()
+        && let Some(tail) = uncopied_message(last)
+    {
+        let lost = put_envelopes(out, earlier);
+        put_frame_before(out, tail, |out| {
+            encode_varint(last.encoded_len() as u64, out);
+            encode_key(RAFT_FIELD, WireType::LengthDelimited, out);
+            encode_varint(tail.len() as u64, out);
+        });
+        return (lost, tail);
+    }
+    (put_envelopes(out, envelopes), &[])
+}
+
 /// Decodes the envelopes in a payload. Their data refers to the payload, without copies.
 ///
 /// # Errors
@@ -212,17 +251,21 @@ pub fn envelopes(mut payload: Bytes) -> Result<Vec<Envelope>, FrameError> {
     Ok(envelopes)
 }
 
-fn checksum(payload: &[u8]) -> u32 {
+/// Checksum of a payload in two parts.
+fn checksum(head: &[u8], tail: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&(payload.len() as u32).to_le_bytes());
-    hasher.update(payload);
+    hasher.update(&((head.len() + tail.len()) as u32).to_le_bytes());
+    hasher.update(head);
+    if !tail.is_empty() {
+        hasher.update(tail);
+    }
     hasher.finalize()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use oarlock_proto::unstable::peer::{ReadIndexRequest, envelope::Body};
+    use oarlock_proto::unstable::peer::ReadIndexRequest;
 
     fn envelope(context: u64) -> Envelope {
         Envelope { body: Some(Body::ReadIndex(ReadIndexRequest { context })) }
@@ -247,6 +290,21 @@ mod tests {
         let mut bytes = Vec::new();
         put_envelopes(&mut bytes, &sent);
         assert_eq!(read_all(&bytes, FRAME_BYTES_MAX).await.expect("good"), sent);
+    }
+
+    #[tokio::test]
+    async fn a_large_last_message_is_sent_without_a_copy() {
+        let Range { start, end } = UNCOPIED_BYTES;
+        for (length, tail_bytes) in [(start - 1, 0), (start, start), (end - 1, end - 1), (end, 0)] {
+            let sent = [envelope(1), raft(start), raft(length)];
+            let mut bytes = Vec::new();
+            let (lost, tail) = put_envelopes_before_tail(&mut bytes, &sent);
+            assert_eq!((lost, tail.len()), (0, tail_bytes));
+
+            bytes.extend_from_slice(tail);
+            let got = read_all(&bytes, FRAME_BYTES_MAX).await.expect("good");
+            assert!(got == sent, "{length} bytes");
+        }
     }
 
     #[tokio::test]

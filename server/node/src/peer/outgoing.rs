@@ -1,9 +1,12 @@
 //! Sending of messages to one peer: a queue with a size limit, and the connection that it feeds.
 
-use super::frame::{FrameError, FrameReader, HANDSHAKE_BYTES_MAX, put_envelopes};
+use super::frame::{
+    FrameError, FrameReader, HANDSHAKE_BYTES_MAX, put_envelopes_before_tail, uncopied_message,
+};
 use super::handshake::{HandshakeError, LEFT_BEHIND, bounded, greet, send};
 use super::traffic::PeerTraffic;
 use super::transport::TransportContext;
+use bytes::Buf;
 use oarlock_base::config::{Url, texts};
 use oarlock_proto::unstable::peer::{Envelope, Handshake, handshake::Purpose};
 use oarlock_types::{MemberId, ReleaseLevel};
@@ -14,7 +17,7 @@ use std::io::ErrorKind;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
-use tokio::io::AsyncWrite;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 
 /// Pause after the first failed attempt to connect. It doubles up to the maximum, and is randomized so that members
@@ -27,7 +30,7 @@ const PAUSE_MS_MAX: u64 = 1000;
 const STABLE_CONNECTION: Duration = Duration::from_secs(1);
 /// A buffer that a large message has grown beyond this size is freed.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
-/// Size at which a batch of messages is complete. A batch is in memory twice until the socket has taken it.
+/// Size at which a batch of messages is complete. A batch may be in memory twice until the socket has taken it.
 const WRITE_BYTES: usize = 512 << 10;
 /// Size up to which a message may use the reserve of a full queue, so that entries displace no heartbeat or keep-alive.
 const SMALL_MESSAGE_BYTES: usize = 16 << 10;
@@ -63,9 +66,14 @@ impl QueuedMessages {
         while before - self.bytes < WRITE_BYTES
             && let Some((envelope, bytes)) = self.envelopes.pop_front()
         {
+            // Only the last message of a batch can be sent without a copy.
+            let is_last = uncopied_message(&envelope).is_some();
             batch.push(envelope);
             self.bytes -= bytes;
             self.loss_reported = false;
+            if is_last {
+                break;
+            }
         }
         !batch.is_empty()
     }
@@ -268,16 +276,16 @@ impl PeerConnection {
         let mut out = Vec::new();
         loop {
             self.queue.take(&mut envelopes).await;
-            let lost = put_envelopes(&mut out, &envelopes);
+            let (lost, tail) = put_envelopes_before_tail(&mut out, &envelopes);
             if lost > 0 {
                 self.queue.drop_messages(lost);
                 error!(self.logger, "messages to a peer dropped, as they are larger than a frame"; "count" => lost);
             }
-            if let Err(error) = send(write, &out).await {
+            if let Err(error) = send_with_tail(write, &out, tail).await {
                 self.queue.drop_messages(envelopes.len());
                 return Err(error.into());
             }
-            self.queue.exchange.sent_bytes.fetch_add(out.len() as u64, Relaxed);
+            self.queue.exchange.sent_bytes.fetch_add((out.len() + tail.len()) as u64, Relaxed);
             self.queue.exchange.sent.fetch_add(envelopes.len() as u64, Relaxed);
             if out.capacity() > BUFFER_BYTES_KEPT {
                 out = Vec::new();
@@ -286,6 +294,20 @@ impl PeerConnection {
             envelopes.clear();
         }
     }
+}
+
+/// Sends `head` and then `tail`, in one write if the socket takes them.
+async fn send_with_tail(
+    write: &mut (impl AsyncWrite + Unpin),
+    head: &[u8],
+    tail: &[u8],
+) -> std::io::Result<()> {
+    if tail.is_empty() {
+        return send(write, head).await;
+    }
+    let mut both = Buf::chain(head, tail);
+    write.write_all_buf(&mut both).await?;
+    write.flush().await
 }
 
 /// Returns whether all addresses of the peer have refused the connection, which means that no process listens there.
