@@ -195,14 +195,17 @@ pub fn put_envelopes(out: &mut Vec<u8>, envelopes: &[Envelope]) -> usize {
         put_frame(out, |out| {
             let start = out.len();
             while taken < rest.len() && out.len() - start < BATCH_BYTES {
-                let end = out.len();
-                rest[taken].encode_length_delimited(out).expect("a growing buffer has room");
-                if out.len() - start > FRAME_BYTES_MAX {
-                    out.truncate(end);
-                    if end > start {
-                        // It may fit into a frame of its own.
-                        return;
-                    }
+                let length = rest[taken].encoded_len();
+                let bytes = prost::length_delimiter_len(length) + length;
+                if out.len() - start + bytes <= FRAME_BYTES_MAX {
+                    // A buffer that grows value by value would copy the earlier ones again.
+                    out.reserve(bytes);
+                    prost::encoding::encode_varint(length as u64, out);
+                    rest[taken].encode_raw(out);
+                } else if out.len() > start {
+                    // It may fit into a frame of its own.
+                    return;
+                } else {
                     lost += 1;
                 }
                 taken += 1;
