@@ -269,6 +269,17 @@ impl MessageMemory {
         }
     }
 
+    /// Reserves `bytes` for a message if that needs no waiting. Returns true if all of them are reserved.
+    pub fn try_take(&mut self, share: &ConnectionBudget, bytes: usize) -> bool {
+        if matches!(self.0, MessageMemoryState::None)
+            && bytes <= share.room.limits.message_bytes
+            && let Some(held) = share.try_take(bytes)
+        {
+            self.0 = MessageMemoryState::Held(held);
+        }
+        matches!(&self.0, MessageMemoryState::Held(held) if held.charge.bytes() >= bytes)
+    }
+
     /// Notes that `bytes` have arrived. Returns true if memory is reserved for the rest.
     pub fn note_arrival(&mut self, bytes: usize) -> bool {
         let MessageMemoryState::Held(held) = &mut self.0 else { return false };

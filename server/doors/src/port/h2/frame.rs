@@ -54,6 +54,8 @@ impl RequestBody {
     pub(super) fn push(&mut self, part: Bytes) -> Result<(), Status> {
         match &mut self.parts {
             FrameParts::One(one) if one.is_empty() => *one = part,
+            // Some clients end the stream with an empty frame.
+            FrameParts::One(_) if part.is_empty() => {}
             FrameParts::One(one) => {
                 let received_bytes = one.len() + part.len();
                 let announced_bytes =
@@ -76,6 +78,21 @@ impl RequestBody {
         let seen = self.seen();
         let told = length(seen, self.limit).ok().flatten().map_or(0, |length| MESSAGE_PREFIX_BYTES + length);
         told.max(seen.len())
+    }
+
+    /// Length that the body can reach without being copied.
+    pub(super) fn capacity(&self) -> usize {
+        match &self.parts {
+            FrameParts::One(one) => one.len(),
+            FrameParts::Many(many) => many.capacity(),
+        }
+    }
+
+    /// Moves the body into a buffer of `bytes`, which the memory budget must have granted.
+    pub(super) fn grow_to(&mut self, bytes: usize) {
+        let mut buffer = BytesMut::with_capacity(bytes);
+        buffer.put_slice(self.seen());
+        self.parts = FrameParts::Many(buffer);
     }
 
     fn seen(&self) -> &[u8] {
@@ -208,7 +225,24 @@ mod tests {
         let frame = encode(&put()).expect("short");
         let mut body = RequestBody::new(Limit::of(1 << 20));
         body.push(frame.clone()).expect("good");
+        body.push(Bytes::new()).expect("the stream ends");
         assert_eq!(body.finish().expect("whole").as_ptr(), frame[MESSAGE_PREFIX_BYTES..].as_ptr());
+    }
+
+    #[test]
+    fn a_body_that_has_its_room_stays_in_place() {
+        let frame = encode(&put()).expect("short");
+        let mut body = RequestBody::new(Limit::of(1 << 20));
+        body.push(frame.slice(..10)).expect("good");
+        assert_eq!(body.capacity(), 10);
+        body.grow_to(frame.len());
+        let start = body.seen().as_ptr();
+
+        for part in frame[10..].chunks(10) {
+            body.push(Bytes::copy_from_slice(part)).expect("good");
+        }
+        assert_eq!((body.seen().as_ptr(), body.capacity()), (start, frame.len()));
+        assert_eq!(body.finish().expect("whole"), frame.slice(MESSAGE_PREFIX_BYTES..));
     }
 
     #[test]

@@ -66,6 +66,12 @@ impl RequestReader {
                     if let Err(status) = body.push(part) {
                         return Poll::Ready(RequestReadResult::Refused(status));
                     }
+
+                    // A buffer that grows would copy the message again.
+                    let bytes = body.bytes();
+                    if bytes > SMALL_BYTES.max(body.capacity()) && self.place.try_take(share, bytes) {
+                        body.grow_to(bytes);
+                    }
                 }
                 Poll::Ready(Some(Err(_))) => return Poll::Ready(RequestReadResult::Gone),
                 Poll::Ready(None) => match ready!(self.stream.poll_trailers(context)) {
