@@ -132,19 +132,24 @@ impl<'s> FastPathReader<'s> {
     }
 
     /// Processes data from the socket.
-    pub(super) fn take(&mut self, bytes: &[u8], out: &mut Outgoing) {
-        if self.rest.is_empty() {
-            let taken = self.take_frames(bytes, out);
-            self.rest.extend_from_slice(&bytes[taken..]);
-        } else {
-            let mut all = std::mem::take(&mut self.rest);
-            all.extend_from_slice(bytes);
-            let taken = self.take_frames(&all, out);
-            if taken < all.len() {
-                all.drain(..taken);
-                self.rest = all;
+    pub(super) fn take(&mut self, mut bytes: &[u8], out: &mut Outgoing) {
+        // A frame that has arrived in part gets only the bytes that it lacks, first for its header. So it is processed
+        // entirely or not at all, and the frames behind it are not copied.
+        while !self.rest.is_empty() && !bytes.is_empty() {
+            let mut frame = std::mem::take(&mut self.rest);
+            let payload_bytes =
+                frame.first_chunk::<HEAD_BYTES>().map_or(0, |head| FrameHeader::read(head).length);
+            let missing = HEAD_BYTES + payload_bytes - frame.len();
+            let (part, later) = bytes.split_at(missing.min(bytes.len()));
+            frame.extend_from_slice(part);
+            bytes = later;
+            if self.take_frames(&frame, out) == 0 {
+                self.rest = frame;
             }
         }
+
+        let taken = self.take_frames(bytes, out);
+        self.rest.extend_from_slice(&bytes[taken..]);
         if self.left == 0 && self.rest.is_empty() && self.block.is_none() {
             for pong in self.held_pongs.iter_mut().flat_map(|pongs| pongs.drain(..)) {
                 put(&mut self.passed, PING, ACK, 0, &pong);

@@ -101,6 +101,25 @@ fn only_what_is_usual_comes_by_the_short_way() {
     assert!(passed(&mut incoming).is_empty());
 }
 
+#[test]
+fn frames_arrive_whole_however_the_reads_divide_them() {
+    let calls = calls();
+    let call = block(Measure::PATH, &[]);
+    let other = block("/test/Other", &[]);
+    let message = [0, 0, 0, 0, 2, 8, 1];
+    let streams = [(1, &call), (3, &other), (5, &call)];
+    let sent = streams.map(|(stream, head)| [begun(stream, head), ended(stream, &message)].concat()).concat();
+    for read_bytes in 1..=sent.len() {
+        let (mut incoming, mut outgoing) = connection(&calls);
+        for read in sent.chunks(read_bytes) {
+            incoming.take(read, &mut outgoing);
+        }
+        assert_eq!(passed(&mut incoming), [(HEADERS, 3), (DATA, 3)], "{read_bytes}");
+        let arrived: Vec<_> = incoming.arrived.iter().map(|call| (call.stream, &call.body[..])).collect();
+        assert_eq!(arrived, [(1, &message[..]), (5, &message[..])], "{read_bytes}");
+    }
+}
+
 /// tonic sends the message in one frame, and ends the stream with another.
 #[test]
 fn a_whole_message_is_a_short_call_before_its_stream_ends() {
