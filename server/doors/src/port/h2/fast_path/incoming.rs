@@ -165,6 +165,8 @@ impl<'s> FastPathReader<'s> {
             if self.left > 0 {
                 let part = &rest[..self.left.min(rest.len())];
                 if self.is_passed {
+                    // The next frame's header would make the buffer grow, and copy this part again.
+                    self.passed.reserve(rest.len());
                     self.passed.extend_from_slice(part);
                 }
                 (self.left, at) = (self.left - part.len(), at + part.len());
