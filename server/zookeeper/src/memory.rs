@@ -93,6 +93,9 @@ impl ZooKeeperCharges {
 
     /// Notes the size of a read, which the next one follows.
     pub(crate) fn note_read(&mut self, bytes: usize) {
-        self.last_read_bytes = bytes;
+        // A large frame is usually followed by another. That needs a second read anyway, and the bytes of the first one
+        // are copied into its buffer, so they should be few.
+        let is_large = self.frame.as_ref().is_some_and(|frame| frame.bytes() > LARGE_READ_BYTES);
+        self.last_read_bytes = if is_large { 0 } else { bytes };
     }
 }
