@@ -110,13 +110,15 @@ fn insert(overlay: &mut EntryOverlay, create: &CreateZnode, path: &Bytes) -> Zno
         omitted_bytes: 0,
         is_null: create.is_null,
     };
-    overlay.replace(layout::znode(path), None, Some(znode.encode()));
+    let encoded = znode.encode();
+    let kind = events::put(&znode, &encoded);
+    overlay.replace(layout::znode(path), None, Some(encoded));
     overlay.attach(znode.owner(), Keyspace::Tree, path);
     if znode.may_idle() {
         overlay.put(layout::idle(path), Bytes::new());
     }
     count(overlay, path, &znode, 1);
-    events::record(overlay, at, path, events::put(&znode), &znode, 0);
+    events::record(overlay, at, path, kind, &znode, 0);
     znode
 }
 

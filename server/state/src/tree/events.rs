@@ -16,10 +16,21 @@ use oarlock_types::tree::subtree::{RecordedZnode, ZnodeContent};
 impl_codec! { struct ZnodeContent { data, acl, kind, creates, data_changes, acl_changes } }
 impl_codec! { struct RecordedZnode { content, data_event } }
 
-/// Returns the kind of the event that has given a znode its data.
-pub(super) fn put(znode: &ZnodeRecord) -> EventKind {
+/// Factor by which the data must exceed the rest of its record for an event to share it. The event keeps the whole record
+/// in memory, including the access list, but only the data is counted.
+const SHARED_DATA_FACTOR: usize = 16;
+
+/// Returns the kind of the event that has given a znode its data. `encoded` is the znode's record, which ends with the
+/// data.
+pub(super) fn put(znode: &ZnodeRecord, encoded: &Bytes) -> EventKind {
+    let head_bytes = encoded.len() - znode.data.len();
+    let value = if znode.data.len() >= SHARED_DATA_FACTOR * head_bytes {
+        encoded.slice(head_bytes..)
+    } else {
+        Bytes::copy_from_slice(&znode.data)
+    };
     EventKind::Put {
-        value: Bytes::copy_from_slice(&znode.data),
+        value,
         create_revision: znode.czxid,
         version: znode.data_changes + 1,
         owner: znode.owner(),
@@ -73,4 +84,24 @@ pub(super) fn record_children(overlay: &mut EntryOverlay, path: &[u8], acl: &Byt
     let path = Bytes::copy_from_slice(path);
     overlay.record(at, Keyspace::Tree, path, EventKind::Children, None);
     overlay.note_acl(acl);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_shares_only_data_that_is_most_of_its_record() {
+        let empty = ZnodeRecord::decode(&Bytes::from_static(b"\x01\x01\x02\x03\x04\x05\0\0p\0\0"));
+        for (acl_bytes, data_bytes, is_shared) in
+            [(20, 20_000, true), (20, 100, false), (5_000, 20_000, false)]
+        {
+            let acl = Bytes::from(vec![1_u8; acl_bytes]);
+            let znode = ZnodeRecord { acl, data: Bytes::from(vec![2_u8; data_bytes]), ..empty.clone() };
+            let encoded = znode.encode();
+            let EventKind::Put { value, .. } = put(&znode, &encoded) else { panic!("it is a put") };
+            assert_eq!(value, znode.data);
+            assert_eq!(encoded.as_ptr_range().contains(&value.as_ptr()), is_shared);
+        }
+    }
 }

@@ -107,10 +107,12 @@ pub(super) fn set_data(
     znode.omitted_bytes = 0;
     znode.is_null = data.is_none();
     count(overlay, path, &znode, 1);
-    store::replace(overlay, path, Some(&znode));
+    let encoded = znode.encode();
+    let kind = events::put(&znode, &encoded);
+    store::replace_encoded(overlay, path, Some(encoded));
 
     let counts = store::counts(overlay, path);
-    events::record(overlay, znode.changed, path, events::put(&znode), &before, counts.creates);
+    events::record(overlay, znode.changed, path, kind, &before, counts.creates);
     Ok(TreeReply::DataSet(znode.stat(&counts)))
 }
 

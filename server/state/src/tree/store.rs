@@ -39,10 +39,15 @@ pub(crate) fn existing_head(view: &dyn View, path: &Bytes) -> Result<ZnodeRecord
 
 /// Replaces or removes the record of a znode.
 pub(crate) fn replace(overlay: &mut EntryOverlay, path: &[u8], new: Option<&ZnodeRecord>) {
+    replace_encoded(overlay, path, new.map(ZnodeRecord::encode));
+}
+
+/// Like [`replace`], for a record that is encoded already.
+pub(crate) fn replace_encoded(overlay: &mut EntryOverlay, path: &[u8], new: Option<Bytes>) {
     let full = layout::znode(path);
     let summary = |head| RecordSummary::new(&full, &head, amounts_of(path, &ZnodeRecord::of_head(&head)));
     let old = overlay.head(&full).map(summary);
-    overlay.replace_data(full, old, new.map(ZnodeRecord::encode));
+    overlay.replace_data(full, old, new);
 }
 
 /// The counts of an existing znode's children.
