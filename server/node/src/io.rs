@@ -1,6 +1,6 @@
 //! Inputs and outputs of a [`MemberCore`](crate::member_core::MemberCore), as plain data.
 
-use super::applier::heavy_entry::{ApplyDone, ApplyJob};
+use super::apply_job::{ApplyDone, ApplyJob};
 use crate::cluster_view::ClusterView;
 use crate::consensus::{SyncDone, SyncJob};
 use crate::peer_memory::{OverruleOrder, PeerMemory};

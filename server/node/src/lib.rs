@@ -49,12 +49,15 @@
 
 pub mod agreement;
 pub mod applier;
+pub mod apply_job;
 pub mod archive;
 pub mod audit;
+pub mod availability;
 pub mod client_room;
 pub mod cluster_view;
 pub mod consensus;
 pub mod driver;
+pub mod fairness;
 pub mod fatal_entry;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

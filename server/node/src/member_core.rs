@@ -4,8 +4,9 @@ use super::applier::{Applier, ApplyObserver};
 use super::driver::RaftDriver;
 use super::io::{CoreInput, CoreOutput, Now};
 pub use super::options::CoreOptions;
+use crate::availability::MemberFreshness;
 use crate::consensus::Replica;
-use crate::handle::MemberFreshness;
+use crate::log_feed::{LogExcerpt, LogRead, LogReadError, read_excerpt};
 use crate::storage::StorageResult;
 use crate::storage::state::StateStore;
 use oarlock_state::LoadError;
@@ -90,8 +91,8 @@ impl MemberCore {
     }
 
     /// Answers an archiver's read of the log.
-    pub(crate) fn read_log(&mut self, read: crate::log_feed::PendingLogRead) {
-        read.answer(&mut self.driver.replica, &self.applier.machine);
+    pub(crate) fn read_log(&mut self, read: LogRead) -> Result<LogExcerpt, LogReadError> {
+        read_excerpt(read, &mut self.driver.replica, &self.applier.machine)
     }
 
     /// Calls `observer` for every entry that is applied from now on. Tests compare replicas with it.

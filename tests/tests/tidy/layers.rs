@@ -67,7 +67,7 @@ const SHELL: &[&str] = &[
     "audit/",
     "handle/",
     "lifecycle/",
-    "log_feed.rs",
+    "mailbox/",
     "peer/",
     "restore/",
     "runtime/",

@@ -1,7 +1,7 @@
 //! Heavy entries: entries that change or count so many keys that they take longer than one round.
 //!
 //! A heavy entry, for example the removal of a million keys, is applied on another thread to a
-//! [branch](StateStore::branch) of the state. In the meantime, this member continues to lead or to follow, keeps
+//! [branch](crate::storage::state::StateStore::branch) of the state. In the meantime, this member continues to lead or to follow, keeps
 //! sessions alive, and answers reads from the state before the entry. Later entries wait. Finding the watches that the
 //! changes concern takes several rounds, too. Then all effects of the entry become visible at once.
 //!
@@ -10,13 +10,11 @@
 //! ```
 
 use super::Applier;
+use crate::apply_job::{ApplyDone, ApplyJob};
 use crate::io::{CoreOutput, Now};
-use crate::storage::state::StateStore;
 use crate::watch::MachineReader;
 use crate::writes::PendingWrites;
-use oarlock_state::{AppliedEntry, Machine, RemovalScan};
 use oarlock_types::LogEntry;
-use std::fmt;
 
 /// The heavy entry that is being applied, if there is one.
 #[derive(Debug, Default)]
@@ -47,54 +45,6 @@ impl HeavyEntry {
     /// Returns true if the entry was applied, and the next round can continue with it.
     pub(super) fn is_done(&self) -> bool {
         matches!(self, Self::Done(_))
-    }
-}
-
-/// Job that applies a heavy entry. Run it on any thread, then pass the result to the core.
-#[must_use = "what comes after the entry waits for it"]
-pub struct ApplyJob {
-    machine: Machine,
-    store: StateStore,
-    entry: LogEntry,
-    /// The keys of a range that the entry may remove.
-    scanned: Option<RemovalScan>,
-    /// An observer needs all events and mutations, so the result must keep them.
-    is_observed: bool,
-}
-
-/// Result of applying a heavy entry: the state after the entry.
-pub struct ApplyDone {
-    machine: Machine,
-    store: StateStore,
-    entry: LogEntry,
-    applied: AppliedEntry,
-}
-
-impl ApplyJob {
-    /// Applies the entry. Does all work that grows with the number of changed records, to keep the next round short.
-    pub fn run(self) -> Box<ApplyDone> {
-        let Self { mut machine, mut store, entry, scanned, is_observed } = self;
-        let (mut applied, cleared) = machine.apply_large(&store, &entry, scanned);
-        let AppliedEntry { events, mutations, .. } = &mut applied;
-        let (events, mutations) = if is_observed {
-            (events.clone(), mutations.clone())
-        } else {
-            (std::mem::take(events), std::mem::take(mutations))
-        };
-        store.write_large(events, cleared, mutations, entry.index.get());
-        Box::new(ApplyDone { machine, store, entry, applied })
-    }
-}
-
-impl fmt::Debug for ApplyJob {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ApplyJob").field("index", &self.entry.index).finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for ApplyDone {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ApplyDone").field("index", &self.entry.index).finish_non_exhaustive()
     }
 }
 

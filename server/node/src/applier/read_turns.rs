@@ -12,9 +12,9 @@
 //! its client has given up is dropped at its next turn.
 
 use super::read_pause::{ReadPause, needs_pauses};
-use crate::mailbox::fair_queue::{FairQueue, TurnResult};
-use crate::mailbox::queue_budget::QueueLoad;
-use crate::mailbox::tenants::{Tenant, TenantKey};
+use crate::fairness::fair_queue::{FairQueue, TurnResult};
+use crate::fairness::queue_budget::QueueLoad;
+use crate::fairness::tenants::{Tenant, TenantKey};
 use crate::options::CoreOptions;
 use crate::planted_bugs::planted;
 use crate::request::{MemberReply, Origin, Refusal, RequestResult, reads_many_keys, reply_bytes};

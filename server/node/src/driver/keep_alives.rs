@@ -1,8 +1,8 @@
 //! Keep-alives of this member's clients, while they wait for the leader.
 
 use super::first_number;
-use crate::mailbox::queue_budget::{QueueBudget, QueueLoad};
-use crate::mailbox::tenants::Tenant;
+use crate::fairness::queue_budget::{QueueBudget, QueueLoad};
+use crate::fairness::tenants::Tenant;
 use crate::messages::{KeepAliveReply, LeaderTerm, ToApplier};
 use crate::request::{MemberReply, Origin, Refusal};
 use crate::time_limit::TimeLimit;

@@ -55,8 +55,8 @@ mod takeover;
 mod ticks;
 
 use super::cluster_view::ClusterView;
+use super::fairness::queue_budget::QueueLoad;
 use super::io::{CoreInput, Now};
-use super::mailbox::queue_budget::QueueLoad;
 use super::messages::{LeaderTerm, RequestToCheck, ToApplier, ToDriver};
 use super::options::CoreOptions;
 use super::writes::PendingWrites;

@@ -9,8 +9,8 @@
 //! [`ReadIndexRounds::begin`] moves them to `running`.
 
 use super::first_number;
-use crate::mailbox::queue_budget::{QueueBudget, QueueLoad};
-use crate::mailbox::tenants::Tenant;
+use crate::fairness::queue_budget::{QueueBudget, QueueLoad};
+use crate::fairness::tenants::Tenant;
 use crate::messages::{LeaderTerm, LocalRead};
 use crate::request::{Origin, Refusal};
 use crate::time_limit::TimeLimit;

@@ -2,7 +2,7 @@
 
 use super::RaftDriver;
 use crate::agreement::{StateReport, StateTrust};
-use crate::handle::{MemberFreshness, OutOfService};
+use crate::availability::{MemberFreshness, OutOfService};
 use crate::io::Now;
 use crate::messages::{DigestMessage, ToApplier};
 use crate::request::{Consistency, MemberRequest, Refusal};

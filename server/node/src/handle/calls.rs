@@ -2,8 +2,8 @@
 
 use super::{Handle, ReplySink, needs_current_member, note_user};
 use crate::audit::PendingRecord;
+use crate::fairness::tenants::Tenant;
 use crate::mailbox::BundleLoad;
-use crate::mailbox::tenants::Tenant;
 use crate::request::{
     MemberRequest, Origin, Refusal, RequestResult, SINGLE_CALLS, SOCKET_SHIFT, TaggedRequest, WatchFrame,
     reply_bytes,

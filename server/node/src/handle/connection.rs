@@ -3,8 +3,8 @@
 
 use super::audited_sink::AuditedSink;
 use super::{Handle, HandleShared, ReplySink, note_user};
+use crate::fairness::tenants::Tenant;
 use crate::io::CoreInput;
-use crate::mailbox::tenants::Tenant;
 use crate::mailbox::{BundleLoad, MailboxMessage};
 use crate::request::{MemberRequest, Refusal, TaggedRequest};
 use oarlock_base::ledger::ClientAccount;

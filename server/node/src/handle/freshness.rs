@@ -1,7 +1,8 @@
 //! Freshness of the member's view of the cluster. The core judges it by the rule in `driver/marks`, and a
 //! task beside the doors judges a core that is blocked.
 
-use super::{Handle, OutOfService};
+use super::Handle;
+use crate::availability::{MemberFreshness, OutOfService, mark_lifetime_us};
 use crate::request::{Consistency, MemberRequest, Refusal};
 use oarlock_types::{Caller, Gate};
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,11 +10,6 @@ use std::time::Duration;
 
 /// Steps in which the core's silence is counted. After a pause of the whole process, only one has passed.
 const SILENT_STEPS_MAX: u32 = 12;
-
-/// Returns for how long a mark keeps its member current, in microseconds.
-pub fn mark_lifetime_us(election_us: u64) -> u64 {
-    (3 * election_us).max(3_000_000)
-}
 
 /// Returns true for requests that only a current member can answer. They are refused if they wait when it ceases to be.
 pub fn needs_current_member(request: &MemberRequest) -> bool {
@@ -23,44 +19,6 @@ pub fn needs_current_member(request: &MemberRequest) -> bool {
             | MemberRequest::KeepAlive { .. }
             | MemberRequest::RenewLease { .. }
     )
-}
-
-/// Degree to which a member knows what happens in the cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum MemberFreshness {
-    /// The member has applied what a majority had applied a few seconds ago.
-    #[default]
-    Current,
-    /// The member has known no leader for three election timeouts. A majority has none either, or the release level is
-    /// too low to ask.
-    Leaderless,
-    /// The member belongs to a following site, and hears nothing of a leader.
-    SiteCutOff,
-    /// The member hears nothing of a leader, so it cannot tell whether the cluster goes on.
-    CutOff,
-    /// The cluster goes on without the member.
-    Behind,
-}
-
-impl MemberFreshness {
-    /// Returns true if the member confirms keep-alives, and keeps clients that wait for a lock.
-    pub fn keeps_sessions(self) -> bool {
-        matches!(self, Self::Current | Self::Leaderless)
-    }
-
-    /// Returns the refusal for clients that must go to another member; `None` if this one keeps them.
-    pub fn refusal(self) -> Option<Refusal> {
-        match self {
-            Self::Current | Self::Leaderless => None,
-            Self::SiteCutOff | Self::CutOff => Some(Refusal::NoLeader),
-            Self::Behind => Some(Refusal::NotProposed { reason: OutOfService::Behind.to_string() }),
-        }
-    }
-
-    /// Returns true if the member has heard of no leader for several election timeouts.
-    pub fn lacks_leader(self) -> bool {
-        matches!(self, Self::Leaderless | Self::SiteCutOff | Self::CutOff)
-    }
 }
 
 impl Handle {

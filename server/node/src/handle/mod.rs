@@ -15,14 +15,16 @@ mod calls;
 mod connection;
 mod freshness;
 mod local_member;
+mod log_reads;
 mod out_of_service;
 mod published;
 mod sites;
 
 pub use self::connection::Conn;
-pub use self::freshness::{MemberFreshness, mark_lifetime_us, needs_current_member};
+pub use self::freshness::needs_current_member;
 pub use self::local_member::LocalMember;
-pub use self::out_of_service::{OutOfService, StreamPurpose};
+pub use self::out_of_service::StreamPurpose;
+pub use crate::availability::{MemberFreshness, OutOfService, mark_lifetime_us};
 pub use crate::mailbox::ReplySink;
 /// Size of a frame, as a door must count it when it returns [`credit`](Conn::credit).
 pub use crate::watch::subscription::frame_bytes;

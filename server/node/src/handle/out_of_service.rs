@@ -1,30 +1,8 @@
 //! Notices that the member refuses clients. Doors end their streams and long polls then, which would stay silent.
 
-use super::{Handle, MemberFreshness};
+use super::Handle;
 use crate::agreement::StateTrust;
-
-/// Reason why a member refuses clients. An election or an unconfirmed state is none: requests wait for their end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OutOfService {
-    /// Another site has taken over.
-    #[error("another site has taken over. Use that site's members: see `oarlock site status`")]
-    TakenOver,
-    /// The member waits after a claim, or because another cluster has a member at its address.
-    #[error("this member waits, because its data may not be the cluster's; see `oarlock doctor`")]
-    Waiting,
-    /// The member has halted before a [fatal entry](crate::fatal_entry).
-    #[error("this member has halted before a log entry that it cannot apply; see `oarlock doctor`")]
-    Halted,
-    /// The member's state is disputed.
-    #[error("this member's data differs from another member's; see `oarlock doctor`")]
-    Disputed,
-    /// The member lacks entries that a majority has applied some seconds ago, or its core is blocked.
-    #[error("this member is behind the others; ask another member, or see `oarlock doctor`")]
-    Behind,
-    /// The member has heard of no leader for some seconds.
-    #[error("no leader is known to this member; ask another member")]
-    NoLeader,
-}
+use crate::availability::{MemberFreshness, OutOfService};
 
 /// Purpose of a stream or a long poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

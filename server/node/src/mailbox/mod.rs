@@ -13,25 +13,24 @@
 //!
 //! A full queue refuses requests with [`Refusal::Busy`] instead of letting them wait, because waiting would only hide
 //! the overload. Requests of both kinds are taken out in the order of their arrival: a release must not overtake the
-//! write that it protects. Tenants share the limits, see [`queue_budget`], and may have a [`rate`].
+//! write that it protects. Tenants share the limits, see [`fairness`](crate::fairness), and may have a [`rate`].
 
-pub mod fair_queue;
-pub mod queue_budget;
 mod rate;
-pub mod tenants;
 #[cfg(test)]
 mod tests;
 
 use super::io::CoreInput;
+use crate::fairness::queue_budget::{QueueBudget, QueueLoad};
+use crate::fairness::tenants::Tenant;
+use crate::log_feed::{LogExcerpt, LogRead, LogReadError};
 use crate::request::{Origin, Refusal, RequestClass, TaggedRequest, class_of};
 use oarlock_base::ledger::ClientAccount;
 use oarlock_proto::unstable::peer::Envelope;
 use oarlock_types::MemberId;
-use queue_budget::{QueueBudget, QueueLoad};
 use rate::RateLimiter;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
-use tenants::Tenant;
+use tokio::sync::oneshot;
 
 /// Limits of a mailbox.
 #[derive(Clone, Copy, Debug)]
@@ -94,7 +93,7 @@ pub(super) enum MailboxMessage {
     /// A connection has ended.
     Close { conn: u64 },
     /// An archiver's stream needs entries of the log.
-    ReadLog(crate::log_feed::PendingLogRead),
+    ReadLog(LogRead, oneshot::Sender<Result<LogExcerpt, LogReadError>>),
     /// The core must process an input.
     Input(CoreInput),
 }
@@ -240,7 +239,7 @@ fn waiting(batch: &MailboxBatch, vital: bool) -> impl Iterator<Item = (Tenant<'_
             Some((Tenant { caller, from: *from, client: origin.client() }, *bytes))
         }
         MailboxMessage::Input(_)
-        | MailboxMessage::ReadLog(_)
+        | MailboxMessage::ReadLog(..)
         | MailboxMessage::Open { .. }
         | MailboxMessage::Close { .. } => None,
     })

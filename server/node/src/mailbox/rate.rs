@@ -5,7 +5,7 @@
 //! together on a session's stream are accepted together, however many there are, because they would lose their order
 //! otherwise. Their tenant must then wait for the time that these requests take at its rate.
 
-use super::tenants::{PerTenant, Tenant};
+use crate::fairness::tenants::{PerTenant, Tenant};
 use crate::request::Refusal;
 
 /// Microseconds for which an unused limit accumulates.

@@ -24,7 +24,7 @@ pub enum Refusal {
         queue: &'static str,
     },
     /// The tenant has used up its share of a queue that others need, too; the request was not proposed.
-    /// [`QueueBudget`](crate::mailbox::queue_budget::QueueBudget) has the rule.
+    /// [`QueueBudget`](crate::fairness::queue_budget::QueueBudget) has the rule.
     #[error("{who} has {percent} % of this member's queue; retry in {retry_ms} ms. Nothing was done")]
     OverShare {
         /// The user; without login, the address.

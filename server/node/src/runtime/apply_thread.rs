@@ -1,7 +1,7 @@
 //! The thread that applies heavy entries.
 
 use super::{MemberStartError, spawn_thread};
-use crate::applier::heavy_entry::ApplyJob;
+use crate::apply_job::ApplyJob;
 use crate::handle::Handle;
 use crate::io::CoreInput;
 use crate::storage::table_damage::{DamageAlarm, catch_damage};

@@ -22,7 +22,7 @@ use super::clock::Clock;
 use super::ledger_room::LedgerRoom;
 use super::peer_events::MemberInbox;
 use super::sync_thread::SyncThread;
-use crate::applier::heavy_entry::ApplyJob;
+use crate::apply_job::ApplyJob;
 use crate::handle::{Handle, ReplySink};
 use crate::io::{CoreInput, CoreOutput, Now};
 use crate::lifecycle::{StopNote, note_diverged};
@@ -269,7 +269,8 @@ impl CoreLoop {
                     self.targets.room.close(conn);
                     self.core.input(now, CoreInput::Disconnected { conn });
                 }
-                MailboxMessage::ReadLog(read) => self.core.read_log(read),
+                // The receiver is gone if the archiver is.
+                MailboxMessage::ReadLog(read, reply) => drop(reply.send(self.core.read_log(read))),
                 MailboxMessage::Input(input) => {
                     self.targets.count(&input);
                     self.core.input(now, input);

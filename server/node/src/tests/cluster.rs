@@ -1,6 +1,6 @@
 //! Simulated cluster: members on one thread, with a simulated clock and a network that can be cut.
 
-use crate::applier::heavy_entry::ApplyJob;
+use crate::apply_job::ApplyJob;
 use crate::consensus::testing::MemoryLog;
 use crate::consensus::{Replica, ReplicaOptions, SyncJob, conf};
 use crate::io::{CoreInput, CoreOutput, Now};

@@ -2,7 +2,7 @@
 
 use super::admin::members;
 use super::cluster::{SimulatedCluster, put, put_all, range};
-use crate::handle::MemberFreshness::{self, Behind, Current, CutOff, Leaderless};
+use crate::availability::MemberFreshness::{self, Behind, Current, CutOff, Leaderless};
 use crate::io::CoreInput;
 use crate::request::{AdminRequest, Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
 use oarlock_types::command::{KeyRange, KvOp, KvTxn};

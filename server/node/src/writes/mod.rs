@@ -40,8 +40,8 @@ mod turns;
 pub use pending_write::PendingWrite;
 pub use turns::{WriteCheck, WriteCheckStep};
 
-use crate::mailbox::fair_queue::FairQueue;
-use crate::mailbox::queue_budget::{QueueBudget, QueueLoad};
+use crate::fairness::fair_queue::FairQueue;
+use crate::fairness::queue_budget::{QueueBudget, QueueLoad};
 use crate::options::CoreOptions;
 use crate::planted_bugs::planted;
 use crate::request::{MemberReply, Origin, Refusal, RequestResult};

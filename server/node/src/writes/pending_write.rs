@@ -1,8 +1,8 @@
 //! A single write of this member, and its refusals.
 
 use super::WriteCheck;
-use crate::mailbox::queue_budget::QueueLoad;
-use crate::mailbox::tenants::Tenant;
+use crate::fairness::queue_budget::QueueLoad;
+use crate::fairness::tenants::Tenant;
 use crate::request::{Origin, Refusal};
 use crate::time_limit::TimeLimit;
 use oarlock_state::machine::write_weight::{WriteWeighing, WriteWeight};

@@ -1,7 +1,7 @@
 //! Turns of writes before the log.
 //!
 //! Writes in progress delay all later ones: they fill the log entries, and are applied first. So a member has only as
-//! many in progress as keep the cluster busy. The others wait in a [fair queue](crate::mailbox::fair_queue), where a
+//! many in progress as keep the cluster busy. The others wait in a [fair queue](crate::fairness::fair_queue), where a
 //! newcomer can overtake them. A write that may touch more than its own size is weighed there, too.
 //!
 //! | in progress | limit |
@@ -14,8 +14,8 @@
 //! | other writes that only release something | none, but they stay behind the writes of their connection |
 
 use super::{PendingWrite, PendingWrites, RefusedWrites};
-use crate::mailbox::fair_queue::TurnResult;
-use crate::mailbox::queue_budget::{QueueBudget, QueueLoad};
+use crate::fairness::fair_queue::TurnResult;
+use crate::fairness::queue_budget::{QueueBudget, QueueLoad};
 use crate::options::CoreOptions;
 use crate::request::Refusal;
 use oarlock_state::machine::range_delete::RangeDeleteCheck;

@@ -5,7 +5,7 @@ use super::node::Checkpoint;
 use super::queue::Time;
 use super::zookeeper::ZooKeeperEvent;
 use bytes::Bytes;
-use oarlock_node::applier::heavy_entry::ApplyJob;
+use oarlock_node::apply_job::ApplyJob;
 use oarlock_node::consensus::SyncJob;
 use oarlock_node::handle::StreamPurpose;
 use oarlock_node::request::{MemberRequest, RequestResult as Answered, WatchFrame};

@@ -1,6 +1,6 @@
 //! The decision whether a member is current, from the marks that it has received and applied.
 
-use crate::handle::mark_lifetime_us;
+use crate::availability::mark_lifetime_us;
 use std::collections::VecDeque;
 
 /// Election timeouts for which heavy entries and a lagging majority excuse a member that lacks a mark.

@@ -1,7 +1,7 @@
 //! The leader's part: the members' applied indexes, and their requests for the mark.
 
 use super::reached_by_majority;
-use crate::handle::mark_lifetime_us;
+use crate::availability::mark_lifetime_us;
 use oarlock_proto::unstable::peer::MarkRequest;
 use oarlock_types::MemberId;
 use std::collections::{BTreeMap, VecDeque};

@@ -22,7 +22,7 @@ mod applied_marks;
 mod leader_mark;
 
 use super::RaftDriver;
-use crate::handle::MemberFreshness;
+use crate::availability::MemberFreshness;
 use crate::io::Now;
 use crate::request::Refusal;
 use applied_marks::AppliedMarks;
