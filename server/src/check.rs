@@ -4,8 +4,8 @@
 use crate::listeners::{open_certificates, open_keytab};
 use oarlock_base::config::{Config, ServedCertificate};
 use oarlock_doors::auth::tokens::Tokens;
-use oarlock_node::lifecycle::refuse_etcd_directory;
-use oarlock_node::runtime::open_peer_certificates;
+use oarlock_node::shell::lifecycle::refuse_etcd_directory;
+use oarlock_node::shell::runtime::open_peer_certificates;
 use oarlock_node::storage::data_dir::DataDir;
 use slog::{Logger, warn};
 use std::error::Error;

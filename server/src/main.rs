@@ -7,8 +7,8 @@
 use oarlock_base::config::{Config, ConfigError};
 use oarlock_base::fatal;
 use oarlock_base::observe::log;
-use oarlock_node::lifecycle::MemberStartError;
-use oarlock_node::runtime::ExitReason;
+use oarlock_node::shell::lifecycle::MemberStartError;
+use oarlock_node::shell::runtime::ExitReason;
 use oarlock_node::storage::data_dir::DataDir;
 use oarlock_server::{check, serve};
 use slog::{Logger, error, info, warn};

@@ -1,7 +1,7 @@
 //! Snapshots of the state for the doors, which send them to operators.
 
 use oarlock_doors::port::snapshots::{SnapshotSource, StateSnapshot};
-use oarlock_node::runtime::Backup;
+use oarlock_node::shell::runtime::Backup;
 use oarlock_node::storage::StorageError;
 use oarlock_node::storage::snapshot::SnapshotReader;
 use oarlock_node::storage::stream::StreamError;

@@ -1,6 +1,6 @@
 //! Notifies systemd of start and stop, for units of `Type=notify`. Does nothing without systemd.
 
-use oarlock_node::handle::Handle;
+use oarlock_node::shell::handle::Handle;
 use slog::{Logger, warn};
 use std::env;
 use std::ffi::OsStr;

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use oarlock_base::config::Auditing;
-use oarlock_node::audit::Audit;
-use oarlock_node::request::{
+use oarlock_node::core::request::{
     AdminRequest, Consistency, MemberReply, MemberRequest, Refusal, RequestResult, WriteRequest,
 };
+use oarlock_node::shell::audit::Audit;
 use oarlock_types::auth::{AuthOp, AuthRejection, AuthSecret, Password, Permission, Right};
 use oarlock_types::command::{KeyRange, KvOp, KvPut, KvTxn, RangeQuery, ReplyBody};
 use oarlock_types::lock::{LockClaim, LockOp};

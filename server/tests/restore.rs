@@ -2,8 +2,8 @@
 //! without leaving files.
 
 use oarlock_base::config;
-use oarlock_node::initial_cluster::InitialCluster;
-use oarlock_node::restore::{RestoreOptions, check, restore};
+use oarlock_node::core::initial_cluster::InitialCluster;
+use oarlock_node::recovery::restore::{RestoreOptions, check, restore};
 use oarlock_node::storage::LogStore;
 use oarlock_node::storage::data_dir::{DataDir, DirectoryOwner};
 use oarlock_node::storage::disk::RealDisk;

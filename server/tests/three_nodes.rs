@@ -5,7 +5,7 @@ mod members;
 use members::{stop, stop_all};
 use oarlock_base::config::{Config, Settings};
 use oarlock_base::net::ports;
-use oarlock_node::runtime::ExitReason;
+use oarlock_node::shell::runtime::ExitReason;
 use oarlock_node::storage::data_dir::DataDir;
 use oarlock_proto::v1;
 use oarlock_proto::v1::cluster_client::ClusterClient;

@@ -1,7 +1,7 @@
 //! Measures how proposals are encoded for the log and decoded, and how entries are appended.
 
 use super::{COUNT, Run, keys, proposal, put, write};
-use oarlock_node::log_format::{decode_batch, encode_batch};
+use oarlock_node::core::log_format::{decode_batch, encode_batch};
 use oarlock_node::storage::LogStore;
 use oarlock_node::storage::disk::RealDisk;
 use oarlock_node::storage::log::{LogOptions, SegmentedLog};

@@ -2,10 +2,10 @@
 //! sockets.
 
 use super::{Run, keys, log, put, write};
-use oarlock_node::consensus::{Replica, ReplicaOptions, conf};
-use oarlock_node::io::{CoreInput, CoreOutput, Now};
-use oarlock_node::member_core::{CoreOptions, MemberCore};
-use oarlock_node::request::{Consistency, MemberRequest, Origin, RaftRole, WriteRequest};
+use oarlock_node::core::consensus::{Replica, ReplicaOptions, conf};
+use oarlock_node::core::io::{CoreInput, CoreOutput, Now};
+use oarlock_node::core::member_core::{CoreOptions, MemberCore};
+use oarlock_node::core::request::{Consistency, MemberRequest, Origin, RaftRole, WriteRequest};
 use oarlock_node::storage::memory::MemoryBase;
 use oarlock_node::storage::state::{StateOptions, StateStore};
 use oarlock_state::Machine;

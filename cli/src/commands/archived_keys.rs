@@ -10,7 +10,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use oarlock_client::history::TimedChange;
 use oarlock_client::wire::watch_event;
 use oarlock_client::{KeyValue, WatchEvent};
-use oarlock_node::archive::{ArchivedState, RestoreTarget};
+use oarlock_node::recovery::archive::{ArchivedState, RestoreTarget};
 use oarlock_types::command::{self, KeyRange, Query, QueryReply, RangeQuery};
 use oarlock_types::event::{Cause, Event, Keyspace, UserName};
 use std::path::Path;

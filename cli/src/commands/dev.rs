@@ -12,7 +12,7 @@ use oarlock_base::fatal;
 use oarlock_base::net::ports;
 use oarlock_base::observe::log;
 use oarlock_client::Client;
-use oarlock_node::runtime;
+use oarlock_node::shell::runtime;
 use oarlock_node::storage::data_dir::DataDir;
 use oarlock_server::start::RunningServer;
 use slog::Logger;

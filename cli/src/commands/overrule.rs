@@ -3,8 +3,8 @@
 use crate::args::CommonArgs;
 use crate::error::{CommandError, ExitResult};
 use crate::output::{self, say};
-use oarlock_node::lifecycle::{OverruleError, OverruledMember, overrule};
-use oarlock_node::peer_memory::OverruleOrder;
+use oarlock_node::core::peer_memory::OverruleOrder;
+use oarlock_node::shell::lifecycle::{OverruleError, OverruledMember, overrule};
 use serde_json::json;
 use std::path::Path;
 use std::process::ExitCode;

@@ -7,7 +7,7 @@ use crate::moment::Moment;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
 use crate::text::shell_word;
-use oarlock_node::restore::{
+use oarlock_node::recovery::restore::{
     self, RestoreError, RestoreOptions, RestoredState, SalvageError, SalvageOptions, SalvageReport,
     SnapshotSummary,
 };

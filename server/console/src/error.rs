@@ -4,7 +4,7 @@ use crate::text::prose;
 use crate::widgets::{Tone, notice};
 use axum::http::StatusCode;
 use maud::{Markup, html};
-use oarlock_node::request::{Certainty, Refusal};
+use oarlock_node::core::request::{Certainty, Refusal};
 use oarlock_types::Rejection;
 use oarlock_types::auth::{AuthRejection, Denial};
 

@@ -1,7 +1,7 @@
 //! The time at which this member last knew a leader, which is the age of its state while it has no majority.
 
 use oarlock_base::net::shutdown::ConnectionShutdown;
-use oarlock_node::handle::Handle;
+use oarlock_node::shell::handle::Handle;
 use oarlock_types::MemberId;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;

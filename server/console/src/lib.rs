@@ -47,7 +47,7 @@ use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_doors::auth::Authenticator;
 use oarlock_doors::diagnosis::ClusterDoctor;
 use oarlock_doors::port::origin::Origins;
-use oarlock_node::handle::Handle;
+use oarlock_node::shell::handle::Handle;
 use proxy::ProxyPrefix;
 use std::sync::Arc;
 use tickets::LoginTickets;

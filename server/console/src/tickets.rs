@@ -10,7 +10,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use oarlock_base::wall_clock::now_ms;
-use oarlock_node::handle::Handle;
+use oarlock_node::shell::handle::Handle;
 use oarlock_types::Caller;
 use ring::hmac;
 use std::collections::HashMap;

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use bytes::Bytes;
 use oarlock_base::config::ConsoleMode;
 use oarlock_base::net::remote;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest};
 use oarlock_types::auth::{
     AuthQuery, AuthReply, Denial, Duty, MissingAccess, ROOT_ROLE, ResourceKind, Right,
 };

@@ -3,8 +3,8 @@
 //! A page sends many queries, and an open page repeats them. The log gets each range of keys or znode once, and the first
 //! refusal of something that the user has asked for.
 
-use oarlock_node::audit::PendingRecord;
-use oarlock_node::request::{MemberRequest, Refusal, RequestResult};
+use oarlock_node::core::request::{MemberRequest, Refusal, RequestResult};
+use oarlock_node::shell::audit::PendingRecord;
 use oarlock_types::Query;
 use oarlock_types::command::KeyRange;
 use oarlock_types::tree::TreeQuery;

@@ -1,7 +1,7 @@
 //! Stops members that run in the test's process.
 
-use oarlock_node::request::{AdminRequest, MemberRequest, RaftRole};
-use oarlock_node::runtime::ExitReason;
+use oarlock_node::core::request::{AdminRequest, MemberRequest, RaftRole};
+use oarlock_node::shell::runtime::ExitReason;
 use oarlock_server::start::RunningServer;
 use oarlock_types::Caller;
 use oarlock_wait::{eventually, finished, wait_for_value};

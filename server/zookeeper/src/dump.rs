@@ -1,7 +1,7 @@
 //! The four-letter word `dump`: sessions, their ephemeral znodes, and this member's connections.
 
 use crate::port::ZooKeeperPort;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest};
 use oarlock_types::command::QueryReply;
 use oarlock_types::tree::{TreeQuery, TreeReply};
 use oarlock_types::{Caller, Query, SessionId};

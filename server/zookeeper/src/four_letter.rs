@@ -6,7 +6,7 @@ use crate::port::{ListedConnection, ZooKeeperPort};
 use crate::request::opcode;
 use bytes::Bytes;
 use oarlock_base::observe::process::ProcessUsage;
-use oarlock_node::request::{MemberReply, MemberRequest, MemberStatus, RaftRole, ZnodeRequest};
+use oarlock_node::core::request::{MemberReply, MemberRequest, MemberStatus, RaftRole, ZnodeRequest};
 use oarlock_types::command::QueryReply;
 use oarlock_types::tree::TreeReply;
 use oarlock_types::{Caller, Gate};

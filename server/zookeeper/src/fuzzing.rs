@@ -5,7 +5,7 @@ use crate::connection::{ConnectionStart, ZooKeeperClientConnection};
 use crate::kerberos::names::PrincipalNames;
 use bytes::{BufMut, BytesMut};
 use oarlock_base::config::{KerberosSettings, ZooKeeperSettings};
-use oarlock_node::request::{MemberReply, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{MemberReply, MemberRequest, WriteRequest};
 use oarlock_types::command::ReplyBody;
 use oarlock_types::tree::acl::{self, Identities};
 use oarlock_types::tree::jute::put_bytes;

@@ -15,7 +15,7 @@ use oarlock_base::observe::log_rate_limit::LogRateLimit;
 use oarlock_base::observe::zookeeper::{ZooKeeperCounts, ZooKeeperTraffic};
 use oarlock_base::tasks::Tasks;
 use oarlock_base::wall_clock::now_ms;
-use oarlock_node::handle::Handle;
+use oarlock_node::shell::handle::Handle;
 use slog::{Logger, warn};
 use std::collections::BTreeMap;
 use std::io;

@@ -3,7 +3,7 @@
 use crate::login::SaslStep;
 use crate::response::code;
 use bytes::Bytes;
-use oarlock_node::request::{ZnodePart, ZnodeRead, ZnodeRequest, ZnodeWatch};
+use oarlock_node::core::request::{ZnodePart, ZnodeRead, ZnodeRequest, ZnodeWatch};
 use oarlock_types::tree::acl::{self, AclEntry};
 use oarlock_types::tree::jute::{JuteReader, MalformedJute};
 use oarlock_types::tree::path::ROOT;

@@ -2,7 +2,7 @@
 
 use crate::request::opcode;
 use bytes::{BufMut, Bytes, BytesMut};
-use oarlock_node::request::ZnodeEvent;
+use oarlock_node::core::request::ZnodeEvent;
 use oarlock_types::Revision;
 use oarlock_types::tree::jute::{put_bytes, put_length, put_nullable};
 use oarlock_types::tree::{TreeReply, ZnodeStat};

@@ -1,7 +1,9 @@
 //! Operations of clients with their outcomes. Most checks judge these.
 
 use bytes::Bytes;
-use oarlock_node::request::{Certainty, Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
+use oarlock_node::core::request::{
+    Certainty, Consistency, MemberReply, MemberRequest, Refusal, WriteRequest,
+};
 use oarlock_types::command::QueryReply;
 use oarlock_types::command::{Compare, CompareOp, CompareTarget, KeyRange, KvOp, KvTxn, RangeReply};
 use oarlock_types::command::{KvPut, RangeQuery, ReplyBody, TxnReply, Update};

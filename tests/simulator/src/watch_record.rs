@@ -1,6 +1,6 @@
 //! Frames that a watch has received, for comparison with the log.
 
-use oarlock_node::request::{WatchFrame, WatchSpec};
+use oarlock_node::core::request::{WatchFrame, WatchSpec};
 use oarlock_types::command::KeyRange;
 use oarlock_types::event::{Event, EventKind};
 

@@ -2,7 +2,7 @@
 //! opens the data directories and saved files of earlier releases.
 
 use bytes::Bytes;
-use oarlock_node::log_format::encode_batch;
+use oarlock_node::core::log_format::encode_batch;
 use oarlock_simulator::kept::kinds;
 use oarlock_simulator::kept::log::{Log, Payload, Story};
 use oarlock_simulator::kept::story::{LogCoverage, record};

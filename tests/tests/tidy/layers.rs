@@ -4,30 +4,36 @@ use crate::tree::Tree;
 
 /// Folders of `server/node` from top to bottom, as `docs/internals/architecture.md` shows them. Each may use only lower ones. For
 /// the server's crates, the compiler checks this.
-const NODE: [&[&str]; 8] = [
-    &["archive"],
-    &["restore"],
-    &["applier", "driver", "lifecycle", "runtime"],
-    &["peer"],
-    &["watch", "session"],
-    &["request", "sites"],
-    &["consensus"],
+const NODE: [&[&str]; 10] = [
+    &["recovery/archive"],
+    &["recovery/restore"],
+    &["shell/lifecycle", "shell/runtime"],
+    &["shell/handle"],
+    &["shell/mailbox", "shell/audit", "shell/peer"],
+    &["core/applier", "core/driver"],
+    &["core/watch", "core/session"],
+    &["core/request", "core/sites"],
+    &["core/consensus"],
     &["storage"],
 ];
 
 /// Words that a part of the source must not contain.
-const LAYERS: [(&str, &[&str]); 18] = [
+const LAYERS: [(&str, &[&str]); 22] = [
     ("server/types/src/", &["tokio", "slog", "Instant::now", "SystemTime", "HashMap"]),
     ("server/state/src/", &["oarlock_proto", "tokio", "slog", "Instant::now", "SystemTime", "HashMap"]),
-    ("server/node/src/consensus/", &["tonic", "rocksdb"]),
+    ("server/node/src/shell/", &["crate::recovery"]),
+    ("server/node/src/shell/peer/", &["crate::core::applier", "crate::core::driver"]),
+    ("server/node/src/core/", &["crate::recovery", "crate::shell"]),
+    ("server/node/src/storage/", &["crate::recovery", "crate::shell", "crate::core"]),
+    ("server/node/src/core/consensus/", &["tonic", "rocksdb"]),
     ("server/node/src/storage/", &["oarlock_types::Command", "tonic"]),
-    ("server/node/src/session/", &["raft::", "tokio", "oarlock_proto"]),
-    ("server/node/src/watch/", &["raft::", "tokio", "oarlock_proto"]),
-    ("server/node/src/peer/", &["oarlock_types::Command"]),
-    ("server/node/src/driver/", &["oarlock_proto::v1", "oarlock_proto::etcd", "tonic"]),
-    ("server/node/src/applier/", &["oarlock_proto", "tonic"]),
-    ("server/node/src/runtime/", &["oarlock_proto::v1", "oarlock_proto::etcd", "tonic"]),
-    ("server/doors/src/", &["oarlock_node::consensus", "oarlock_node::storage"]),
+    ("server/node/src/core/session/", &["raft::", "tokio", "oarlock_proto"]),
+    ("server/node/src/core/watch/", &["raft::", "tokio", "oarlock_proto"]),
+    ("server/node/src/shell/peer/", &["oarlock_types::Command"]),
+    ("server/node/src/core/driver/", &["oarlock_proto::v1", "oarlock_proto::etcd", "tonic"]),
+    ("server/node/src/core/applier/", &["oarlock_proto", "tonic"]),
+    ("server/node/src/shell/runtime/", &["oarlock_proto::v1", "oarlock_proto::etcd", "tonic"]),
+    ("server/doors/src/", &["oarlock_node::core::consensus", "oarlock_node::storage"]),
     ("server/doors/src/ask/", &["oarlock_proto"]),
     ("server/doors/src/discovery/", &["crate::etcd", "crate::native", "crate::rest"]),
     ("server/doors/src/etcd/", &["crate::discovery", "crate::native", "crate::rest"]),
@@ -61,16 +67,10 @@ const STATE_LAYERS: [(&str, &[&str]); 10] = [
 /// Crates of the deterministic core. All their code is checked, also a new module, unless it is in [`SHELL`].
 const CORE_CRATES: [&str; 3] = ["server/types/src/", "server/state/src/", "server/node/src/"];
 
-/// The parts of `server/node/src` that may use clocks, randomness, threads, disks and sockets.
+/// The parts of `server/node/src` that may use clocks, randomness, threads, disks and sockets. Nothing in `core` may.
 const SHELL: &[&str] = &[
-    "archive/",
-    "audit/",
-    "handle/",
-    "lifecycle/",
-    "mailbox/",
-    "peer/",
-    "restore/",
-    "runtime/",
+    "recovery/",
+    "shell/",
     "storage/checked_file.rs",
     "storage/data_dir.rs",
     "storage/dir_changes.rs",
@@ -85,7 +85,7 @@ const SHELL: &[&str] = &[
 
 /// Files whose maps have a random hash function, but the order in which their entries were inserted.
 const RANDOM_HASHES: [&str; 3] =
-    ["storage/state/cache.rs", "storage/state/overlay.rs", "watch/lookup_map.rs"];
+    ["storage/state/cache.rs", "storage/state/overlay.rs", "core/watch/lookup_map.rs"];
 
 /// Import of a function that only computes, from a module with sockets.
 const PURE_IMPORT: &str = "use oarlock_base::net::remote::network";
@@ -106,8 +106,12 @@ const NONDETERMINISTIC: [(&str, &[&str]); 5] = [
 fn forbidden_words() -> Vec<(String, Vec<String>)> {
     let mut rows: Vec<(String, Vec<String>)> = Vec::new();
     for (depth, folders) in NODE.iter().enumerate() {
-        let above: Vec<String> =
-            NODE[..depth].iter().copied().flatten().map(|folder| format!("crate::{folder}")).collect();
+        let above: Vec<String> = NODE[..depth]
+            .iter()
+            .copied()
+            .flatten()
+            .map(|folder| format!("crate::{}", folder.replace('/', "::")))
+            .collect();
         rows.extend(folders.iter().map(|folder| (format!("server/node/src/{folder}/"), above.clone())));
     }
     let named = LAYERS.into_iter().chain(STATE_LAYERS);
@@ -166,9 +170,9 @@ pub fn apply_does_not_know_placement(tree: &Tree) -> Vec<String> {
 
 pub fn only_consensus_and_storage_name_the_raft_crate(tree: &Tree) -> Vec<String> {
     let allowed = [
-        "server/node/src/consensus/",
+        "server/node/src/core/consensus/",
         "server/node/src/storage/",
-        "server/node/src/restore/",
+        "server/node/src/recovery/restore/",
         "tests/",
         "jepsen/",
         "bench/",

@@ -48,9 +48,9 @@ macro_rules! rules {
     )+};
 }
 
-const DRIVER: &str = "server/node/src/driver/a.rs";
-const APPLIER: &str = "server/node/src/applier/a.rs";
-const CONSENSUS: &str = "server/node/src/consensus/a.rs";
+const DRIVER: &str = "server/node/src/core/driver/a.rs";
+const APPLIER: &str = "server/node/src/core/applier/a.rs";
+const CONSENSUS: &str = "server/node/src/core/consensus/a.rs";
 const STORAGE: &str = "server/node/src/storage/a.rs";
 const STATE: &str = "server/state/src/kv/a.rs";
 const E2E: &str = "tests/tests/e2e_cli/a.rs";
@@ -87,18 +87,19 @@ rules! {
         [("cli/src/a.rs", ""), ("cli/src/a/b.rs", "")] => "cli/src/a.rs",
     }
     layers::checked_folders_exist {
-        [("server/node/src/driver/tests.rs", "")] => "server/node/src/driver/",
+        [("server/node/src/core/driver/tests.rs", "")] => "server/node/src/core/driver/",
     }
     layers::layers_know_only_what_lies_below {
-        [(STORAGE, "#[cfg(test)]\nmod tests;\nuse crate::driver::RaftDriver;")] => "a.rs:3",
+        [(STORAGE, "#[cfg(test)]\nmod tests;\nuse crate::core::driver::RaftDriver;")] => "a.rs:3",
+        [(DRIVER, "use crate::shell::mailbox::Mailbox;")] => "a.rs:1",
         [(STORAGE, "use oarlock_types::{\n    Key,\n    Command,\n};")] => "oarlock_types::Command",
         [(STATE, "tokio::spawn(work);")] => "tokio",
         [(STATE, "use crate::{entry, machine::Machine};")] => "crate::machine",
     }
     layers::simulated_code_is_deterministic {
         [(DRIVER, "let now = Instant::now();")] => "clocks",
-        [("server/node/src/watch/hub.rs", "let now = Instant::now();")] => "clocks",
-        [("server/node/src/watch/lookup_map.rs", "let now = Instant::now();")] => "clocks",
+        [("server/node/src/core/watch/hub.rs", "let now = Instant::now();")] => "clocks",
+        [("server/node/src/core/watch/lookup_map.rs", "let now = Instant::now();")] => "clocks",
         [("server/node/src/new_module.rs", "let now = SystemTime::now();")] => "clocks",
         [(APPLIER, "use oarlock_base::wall_clock;")] => "clocks",
         [(CONSENSUS, "rand::random()")] => "randomness",

@@ -11,7 +11,7 @@ use crate::stop::StopSignal;
 use futures::FutureExt;
 use oarlock_client::Client;
 use oarlock_client::milliseconds::now_ms;
-use oarlock_node::archive::ArchiveWriter;
+use oarlock_node::recovery::archive::ArchiveWriter;
 use oarlock_node::storage::StorageError;
 use std::fmt::Display;
 use std::sync::atomic::AtomicU64;

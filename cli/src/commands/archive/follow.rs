@@ -7,7 +7,7 @@ use futures::{StreamExt, TryStreamExt};
 use oarlock_client::milliseconds::now_ms;
 use oarlock_client::wire::AppliedState;
 use oarlock_client::{Client, Error};
-use oarlock_node::archive::BatchOutcome;
+use oarlock_node::recovery::archive::BatchOutcome;
 use oarlock_node::storage::StorageError;
 use oarlock_types::{Revision, Timeline};
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use super::whole_ms;
 use oarlock_client::milliseconds::now_ms;
-use oarlock_node::archive::ArchivePoint;
+use oarlock_node::recovery::archive::ArchivePoint;
 use std::time::Instant;
 
 /// An age that rises with the monotonic clock, so that no jump of the wall clock makes a stalled archive look fresh.

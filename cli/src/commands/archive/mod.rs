@@ -18,7 +18,7 @@ use crate::args::{ArchiveVerb, CommonArgs};
 use crate::error::{CommandError, ExitResult};
 use crate::moment::Moment;
 use oarlock_client::milliseconds::now_ms;
-use oarlock_node::archive::{Archive, ArchiveError, ArchivePoint, OutOfReach, RestoreTarget};
+use oarlock_node::recovery::archive::{Archive, ArchiveError, ArchivePoint, OutOfReach, RestoreTarget};
 use oarlock_types::time::CLOCK_STEP_MS;
 use std::path::Path;
 use std::process::ExitCode;

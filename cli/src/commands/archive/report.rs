@@ -8,7 +8,7 @@ use crate::output::{self, say};
 use crate::stop::StopSignal;
 use crate::table;
 use crate::text::shell_word;
-use oarlock_node::archive::{Archive, ArchiveGap, ArchivePoint};
+use oarlock_node::recovery::archive::{Archive, ArchiveGap, ArchivePoint};
 use serde_json::{Value, json};
 use std::path::Path;
 

@@ -8,8 +8,8 @@ use crate::error::CommandError;
 use crate::moment::Moment;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
-use oarlock_node::archive::RestoreTarget;
-use oarlock_node::restore::{RestoreOptions, RestoredState};
+use oarlock_node::recovery::archive::RestoreTarget;
+use oarlock_node::recovery::restore::{RestoreOptions, RestoredState};
 use serde_json::json;
 use std::path::Path;
 

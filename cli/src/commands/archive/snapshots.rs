@@ -5,7 +5,7 @@ use crate::output::human_bytes;
 use futures::TryStreamExt;
 use oarlock_client::Client;
 use oarlock_client::milliseconds::now_ms;
-use oarlock_node::archive::{SnapshotPolicy, SnapshotProgress};
+use oarlock_node::recovery::archive::{SnapshotPolicy, SnapshotProgress};
 use oarlock_node::storage::StorageError;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

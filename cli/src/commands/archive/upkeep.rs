@@ -6,7 +6,7 @@ use super::explain;
 use super::retention::ArchiveRetention;
 use crate::error::CommandError;
 use oarlock_client::milliseconds::now_ms;
-use oarlock_node::archive::{self, ArchiveError, ArchiveVerdict, ArchiveVerifier};
+use oarlock_node::recovery::archive::{self, ArchiveError, ArchiveVerdict, ArchiveVerifier};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};

@@ -5,7 +5,7 @@ use super::members::{AddressState, probe};
 use super::queries::LeaseTimes;
 use crate::error::CommandError;
 use futures::future::join_all;
-use oarlock_node::log_format::etcd_move_to_proto;
+use oarlock_node::core::log_format::etcd_move_to_proto;
 use oarlock_proto::unstable::migration::{ProgressRequest, ProgressResponse, StepRequest};
 use oarlock_proto::v1::ListSessionsRequest;
 use oarlock_types::etcd_move::{EtcdChange, EtcdMoveOp, UNLISTED_LEASE_MS};

@@ -1,7 +1,7 @@
 //! A queue of etcd's changes in a file. It keeps them while Oarlock is away, because etcd goes on compacting.
 
 use bytes::Bytes;
-use oarlock_node::log_format::{etcd_move_from_proto, etcd_move_to_proto};
+use oarlock_node::core::log_format::{etcd_move_from_proto, etcd_move_to_proto};
 use oarlock_types::etcd_move::{EtcdChange, EtcdMoveOp};
 use prost::Message;
 use std::fs::File;

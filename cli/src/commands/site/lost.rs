@@ -7,7 +7,7 @@ use crate::moment::Moment;
 use crate::output;
 use crate::stop::StopSignal;
 use crate::table;
-use oarlock_node::restore::{
+use oarlock_node::recovery::restore::{
     LostAccessChange, LostChange, LostWrite, LostWrites, LostWritesError, lost_writes,
 };
 use serde_json::{Map, Value, json};

@@ -10,7 +10,7 @@ use crate::stop::StopSignal;
 use bytes::Bytes;
 use oarlock_client::wire::znode::Kind;
 use oarlock_doors::native::convert::znode;
-use oarlock_node::archive::{Archive, ArchiveError, ArchivedState, RestoreTarget};
+use oarlock_node::recovery::archive::{Archive, ArchiveError, ArchivedState, RestoreTarget};
 use oarlock_types::command::{Query, QueryReply};
 use oarlock_types::event::{Event, EventKind, Keyspace};
 use oarlock_types::tree::acl::{self, Identities};

@@ -15,7 +15,7 @@ use crate::{frame, login};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
-use oarlock_node::request::{MemberReply, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{MemberReply, MemberRequest, WriteRequest};
 use oarlock_types::Rejection;
 use oarlock_types::command::{CommandReply, ReplyBody};
 

@@ -13,7 +13,7 @@ use crate::widgets::{
 };
 use bytes::Bytes;
 use maud::{Markup, html};
-use oarlock_node::request::WriteRequest;
+use oarlock_node::core::request::WriteRequest;
 use oarlock_state::pool::placement::{self, WhatIf};
 use oarlock_types::auth::{Duty, MissingAccess, ResourceKind, Right};
 use oarlock_types::command::{

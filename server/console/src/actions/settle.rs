@@ -11,7 +11,7 @@ use crate::widgets::heading_below;
 use axum::http::HeaderValue;
 use bytes::Bytes;
 use maud::{Markup, html};
-use oarlock_node::request::WriteRequest;
+use oarlock_node::core::request::WriteRequest;
 use oarlock_proto::records::shim::{CallContent, RecordHeader, WrittenState};
 use oarlock_types::Command;
 use oarlock_types::auth::ResourceKind;

@@ -64,7 +64,7 @@ pub async fn plan<T: Send + 'static>(
     let pool = pool.clone();
     tokio::task::spawn_blocking(move || work(&pool))
         .await
-        .map_err(|_| oarlock_node::request::Refusal::ShuttingDown.into())
+        .map_err(|_| oarlock_node::core::request::Refusal::ShuttingDown.into())
 }
 
 /// Renders the list.

@@ -13,7 +13,7 @@ use crate::widgets::{
 use bytes::Bytes;
 use futures::future::join_all;
 use maud::{Markup, html};
-use oarlock_node::request::{MemberReply, MemberRequest};
+use oarlock_node::core::request::{MemberReply, MemberRequest};
 use oarlock_types::auth::{MissingAccess, ResourceKind, Right};
 use oarlock_types::command::{QueryReply, SessionInfo};
 use oarlock_types::event::Keyspace;

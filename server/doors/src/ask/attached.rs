@@ -4,8 +4,8 @@
 
 use oarlock_base::ledger::MemoryUse;
 use oarlock_base::net::remote;
-use oarlock_node::handle::Handle;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, Refusal};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, Refusal};
+use oarlock_node::shell::handle::Handle;
 use oarlock_types::command::{QueryReply, SessionInfo};
 use oarlock_types::size::records_bytes;
 use oarlock_types::{Caller, Query};

@@ -4,8 +4,8 @@
 //! watch ends with [`FeedMessage::EventsLost`]. Then read the state again, and open a new watch from there.
 
 use super::outbox::{Outbox, OutboxItem, StreamLimits};
-use oarlock_node::handle::{Conn, Handle};
-use oarlock_node::request::{MemberRequest, Refusal, WatchFrame, WatchSpec};
+use oarlock_node::core::request::{MemberRequest, Refusal, WatchFrame, WatchSpec};
+use oarlock_node::shell::handle::{Conn, Handle};
 use oarlock_types::{Caller, Event, Rejection, Revision};
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -122,9 +122,9 @@ fn feed_message(item: OutboxItem<Infallible>) -> Result<Option<FeedMessage>, Ref
 mod tests {
     use super::*;
     use futures::FutureExt;
-    use oarlock_node::handle::{LocalMember, ReplySink};
-    use oarlock_node::mailbox::MailboxLimits;
-    use oarlock_node::request::MemberReply;
+    use oarlock_node::core::request::MemberReply;
+    use oarlock_node::shell::handle::{LocalMember, ReplySink};
+    use oarlock_node::shell::mailbox::MailboxLimits;
     use oarlock_types::command::KeyRange;
     use oarlock_types::event::Keyspace;
 

@@ -1,7 +1,7 @@
 //! Submits a stream's requests to the member, in order.
 
-use oarlock_node::handle::Conn;
-use oarlock_node::request::{Refusal, TaggedRequest};
+use oarlock_node::core::request::{Refusal, TaggedRequest};
+use oarlock_node::shell::handle::Conn;
 use std::time::Duration;
 
 /// Number of attempts to submit requests to a busy member, and the pause between them.
@@ -29,9 +29,9 @@ pub async fn offer(conn: &Conn, requests: &mut Vec<TaggedRequest>) -> Result<(),
 mod tests {
     use super::*;
     use crate::ask::outbox::{Outbox, StreamLimits};
-    use oarlock_node::handle::{Handle, LocalMember};
-    use oarlock_node::mailbox::MailboxLimits;
-    use oarlock_node::request::MemberRequest;
+    use oarlock_node::core::request::MemberRequest;
+    use oarlock_node::shell::handle::{Handle, LocalMember};
+    use oarlock_node::shell::mailbox::MailboxLimits;
     use std::convert::Infallible;
     use std::sync::Arc;
     use tokio::time::Instant;

@@ -13,8 +13,8 @@
 use futures::task::AtomicWaker;
 use oarlock_base::ledger::{Charge, MemoryUse};
 use oarlock_base::net::remote;
-use oarlock_node::handle::{ReplySink, frame_bytes};
-use oarlock_node::request::{self, MemberReply, WatchFrame};
+use oarlock_node::core::request::{self, MemberReply, WatchFrame};
+use oarlock_node::shell::handle::{ReplySink, frame_bytes};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard};

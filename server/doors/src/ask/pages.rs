@@ -5,8 +5,8 @@
 //! revision before the last page. Then the read starts again, unless its caller asked for that revision or has already
 //! passed on the first pages.
 
-use oarlock_node::handle::Handle;
-use oarlock_node::request::{self, Consistency, MemberReply, MemberRequest, Refusal};
+use oarlock_node::core::request::{self, Consistency, MemberReply, MemberRequest, Refusal};
+use oarlock_node::shell::handle::Handle;
 use oarlock_types::command::{KeyValue, QueryReply, RangeQuery, RangeReply};
 use oarlock_types::{Caller, Query, Rejection, Revision};
 use std::time::Duration;

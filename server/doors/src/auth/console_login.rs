@@ -2,7 +2,7 @@
 
 use super::Authenticator;
 use oarlock_base::net::remote;
-use oarlock_node::request::{Consistency, Refusal};
+use oarlock_node::core::request::{Consistency, Refusal};
 use oarlock_types::Caller;
 use oarlock_types::auth::AuthRejection;
 

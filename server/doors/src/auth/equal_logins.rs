@@ -5,8 +5,8 @@
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared};
+use oarlock_node::core::request::Refusal;
 use oarlock_node::planted_bugs::planted;
-use oarlock_node::request::Refusal;
 use ring::hmac;
 use std::collections::HashMap;
 use std::net::IpAddr;

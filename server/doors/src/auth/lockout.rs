@@ -3,7 +3,7 @@
 //! The check is not part of the replicated state, because it depends on the settings of the member that is asked.
 
 use super::{AdminAction, Authenticator};
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, Refusal};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, Refusal};
 use oarlock_types::auth::{AuthOp, AuthQuery, AuthReply, ROOT_ROLE, ROOT_USER, UserInfo};
 use oarlock_types::command::QueryReply;
 use oarlock_types::{Caller, Query};

@@ -1,7 +1,7 @@
 //! Login queues, one for each address, so that a flood of logins from one address does not delay those from others.
 
 use oarlock_base::net::remote::network;
-use oarlock_node::request::Refusal;
+use oarlock_node::core::request::Refusal;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

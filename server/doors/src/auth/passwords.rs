@@ -3,7 +3,7 @@
 use super::equal_logins::EqualLogins;
 use super::login_queue::{LoginQueue, QueuedLogin};
 use bytes::Bytes;
-use oarlock_node::request::Refusal;
+use oarlock_node::core::request::Refusal;
 use oarlock_types::auth::AuthSecret;
 use std::net::IpAddr;
 use std::sync::Arc;

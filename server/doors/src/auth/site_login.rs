@@ -9,7 +9,7 @@ use super::Authenticator;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use oarlock_base::net::remote;
-use oarlock_node::request::{Consistency, Refusal};
+use oarlock_node::core::request::{Consistency, Refusal};
 use oarlock_types::Caller;
 use oarlock_types::auth::AuthRejection;
 use tonic::metadata::MetadataMap;

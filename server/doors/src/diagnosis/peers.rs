@@ -3,10 +3,10 @@
 use futures::future::BoxFuture;
 use oarlock_base::wall_clock::now_ms;
 use oarlock_findings::{MemberAnswer, MemberFacts};
-use oarlock_node::peer::PeerTransport;
-use oarlock_node::peer::facts::FactsConnection;
-use oarlock_node::peer::frame::FrameError;
-use oarlock_node::peer::handshake::HandshakeError;
+use oarlock_node::shell::peer::PeerTransport;
+use oarlock_node::shell::peer::facts::FactsConnection;
+use oarlock_node::shell::peer::frame::FrameError;
+use oarlock_node::shell::peer::handshake::HandshakeError;
 use oarlock_types::MemberId;
 use tokio::time::{Instant, timeout_at};
 

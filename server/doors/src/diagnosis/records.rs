@@ -7,8 +7,8 @@
 use super::{RECORDS_PAUSE_MAX, read_state};
 use bytes::Bytes;
 use oarlock_findings::{JobFacts, RecordFacts, StuckKind, StuckWork, UncheckedPart};
-use oarlock_node::handle::Handle;
-use oarlock_node::request::Refusal;
+use oarlock_node::core::request::Refusal;
+use oarlock_node::shell::handle::Handle;
 use oarlock_proto::records::jobs::{JOBS_PREFIX, JobStatus, UnfinishedRun};
 use oarlock_proto::records::shim::OpenRecord;
 use oarlock_types::command::{KeyRange, QueryReply, RangeQuery, RangeReply, successor};

@@ -4,8 +4,8 @@
 use super::read_state;
 use super::records::{PREFIXES, name, read_range};
 use oarlock_findings::{RecordFacts, UncheckedPart};
-use oarlock_node::handle::Handle;
-use oarlock_node::request::Refusal;
+use oarlock_node::core::request::Refusal;
+use oarlock_node::shell::handle::Handle;
 use oarlock_proto::records::jobs::JOBS_PREFIX;
 use oarlock_types::auth::kind::ResourceKind;
 use oarlock_types::auth::{AuthQuery, AuthReply, ROOT_ROLE};

@@ -8,7 +8,7 @@ use super::roster::Instances;
 use super::table::ServiceTable;
 use oarlock_base::observe::discovery::DiscoveryCounts;
 use oarlock_base::tasks::Tasks;
-use oarlock_node::handle::{Handle, StreamPurpose};
+use oarlock_node::shell::handle::{Handle, StreamPurpose};
 use oarlock_types::{Event, Revision};
 use slog::Logger;
 use std::hash::{DefaultHasher, Hash, Hasher};

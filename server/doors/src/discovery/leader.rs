@@ -4,8 +4,8 @@
 
 use super::feed::READ_MS;
 use bytes::Bytes;
-use oarlock_node::handle::Handle;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, Refusal};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, Refusal};
+use oarlock_node::shell::handle::Handle;
 use oarlock_proto::registry::Instance;
 use oarlock_types::command::QueryReply;
 use oarlock_types::lock::reply::ClaimState;

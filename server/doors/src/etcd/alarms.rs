@@ -7,7 +7,7 @@
 use super::door::{EtcdCaller, EtcdDoor};
 use super::errors;
 use oarlock_base::config::EtcdVersion;
-use oarlock_node::request::{
+use oarlock_node::core::request::{
     Consistency, MemberReply, MemberRequest, MemberStatus, UpgradeStatus, WriteRequest,
 };
 use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;

@@ -11,7 +11,7 @@ use super::errors;
 use crate::auth::{AdminAction, draw_key};
 use bytes::Bytes;
 use oarlock_base::net::remote;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
 use oarlock_proto::etcd::authpb::{self, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, ResponseHeader, auth_server::Auth};
 use oarlock_types::auth::{

@@ -7,7 +7,7 @@
 use super::door::{EtcdCaller, EtcdDoor};
 use super::errors;
 use oarlock_base::config::Url;
-use oarlock_node::request::{AdminRequest, Consistency, MemberReply, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{AdminRequest, Consistency, MemberReply, MemberRequest, WriteRequest};
 use oarlock_proto::etcd::etcdserverpb::cluster_server::Cluster;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, ResponseHeader};
 use oarlock_types::command::{ClusterMember, CommandReply, QueryReply, ReplyBody};

@@ -3,8 +3,8 @@
 use super::{errors, leader};
 use crate::auth::{AdminAction, Authenticator, InvalidToken};
 use oarlock_base::net::remote;
-use oarlock_node::handle::{Conn, Handle, ReplySink};
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus, Refusal};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, MemberStatus, Refusal};
+use oarlock_node::shell::handle::{Conn, Handle, ReplySink};
 use oarlock_proto::etcd::etcdserverpb::ResponseHeader;
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::command::FreezeCause;

@@ -4,7 +4,7 @@
 //! text of Oarlock's own.
 
 use crate::auth::unknown_certificate_user;
-use oarlock_node::request::{MemberReply, Refusal};
+use oarlock_node::core::request::{MemberReply, Refusal};
 use oarlock_types::Rejection;
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::command::{Alarm, AlarmKind, MembershipObstacle};

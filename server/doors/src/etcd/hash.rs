@@ -8,7 +8,7 @@ use super::errors;
 use crate::ask::pages::PagedRead;
 use bytes::Bytes;
 use crc32fast::Hasher;
-use oarlock_node::request::{Consistency, MemberReply};
+use oarlock_node::core::request::{Consistency, MemberReply};
 use oarlock_types::command::{KeyRange, KeyValue, QueryReply, RangeQuery};
 use oarlock_types::event::{Event, Keyspace, next_history_position};
 use oarlock_types::{Query, Revision};

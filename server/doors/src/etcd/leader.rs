@@ -5,7 +5,7 @@
 
 use super::errors;
 use http::HeaderMap;
-use oarlock_node::handle::Handle;
+use oarlock_node::shell::handle::Handle;
 use oarlock_types::MemberId;
 use tonic::Status;
 use tonic::metadata::MetadataMap;

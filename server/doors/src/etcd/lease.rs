@@ -7,7 +7,7 @@ use super::keep_alive_order::overtake_late;
 use crate::ask::attached;
 use futures::stream::BoxStream;
 use futures::{Future, StreamExt};
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus, WriteRequest};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, MemberStatus, WriteRequest};
 use oarlock_proto::etcd::etcdserverpb::lease_server::Lease;
 use oarlock_proto::etcd::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,

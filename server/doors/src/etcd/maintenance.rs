@@ -6,7 +6,7 @@ use super::hash::{KvHasher, digest_to_hash};
 use super::{EtcdSetup, alarms, errors, snapshot_file};
 use crate::auth::AdminAction;
 use crate::port::snapshots::Messages;
-use oarlock_node::request::{AdminRequest, MemberRequest, MemberStatus};
+use oarlock_node::core::request::{AdminRequest, MemberRequest, MemberStatus};
 use oarlock_proto::etcd::etcdserverpb as pb;
 use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
 use oarlock_proto::etcd::etcdserverpb::maintenance_server::Maintenance;

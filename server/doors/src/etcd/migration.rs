@@ -3,8 +3,8 @@
 
 use super::door::EtcdDoor;
 use super::errors;
-use oarlock_node::log_format::etcd_move_from_proto;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
+use oarlock_node::core::log_format::etcd_move_from_proto;
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
 use oarlock_proto::unstable::migration::migration_server::Migration;
 use oarlock_proto::unstable::migration::progress_response::Phase;
 use oarlock_proto::unstable::migration::{ProgressRequest, ProgressResponse, StepRequest, StepResponse};

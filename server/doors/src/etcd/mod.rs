@@ -63,7 +63,7 @@ pub struct EtcdSetup {
     /// Source of snapshots for backups.
     pub snapshots: Arc<dyn SnapshotSource>,
     /// Frees disk space.
-    pub defragmenter: oarlock_node::runtime::Defragmenter,
+    pub defragmenter: oarlock_node::shell::runtime::Defragmenter,
 }
 
 /// Adds etcd's services to those of the port.

@@ -3,7 +3,7 @@
 use super::as_json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use oarlock_node::request::Refusal;
+use oarlock_node::core::request::Refusal;
 use oarlock_types::Rejection;
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::lock::LockRejection;

@@ -14,9 +14,9 @@ use oarlock_base::observe::log::lost_lines;
 use oarlock_base::observe::process::ProcessUsage;
 use oarlock_base::observe::zookeeper::ZooKeeperCounts;
 use oarlock_base::observe::{Metrics, counter, gauge, metric_type};
-use oarlock_node::handle::Handle;
-use oarlock_node::peer::traffic::{PeerTraffic, Traffic};
-use oarlock_node::request::{RaftRole, UpgradeBlocker};
+use oarlock_node::core::request::{RaftRole, UpgradeBlocker};
+use oarlock_node::shell::handle::Handle;
+use oarlock_node::shell::peer::traffic::{PeerTraffic, Traffic};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -220,8 +220,8 @@ impl MemberMetrics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use oarlock_node::handle::LocalMember;
-    use oarlock_node::mailbox::MailboxLimits;
+    use oarlock_node::shell::handle::LocalMember;
+    use oarlock_node::shell::mailbox::MailboxLimits;
     use oarlock_types::MemberId;
 
     #[test]

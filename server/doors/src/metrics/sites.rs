@@ -1,7 +1,7 @@
 //! Metrics of sites.
 
 use oarlock_base::observe::{gauge, metric_type};
-use oarlock_node::sites::SiteStatus;
+use oarlock_node::core::sites::SiteStatus;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use std::fmt;

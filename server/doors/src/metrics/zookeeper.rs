@@ -2,7 +2,7 @@
 
 use oarlock_base::observe::zookeeper::ZooKeeperCounts;
 use oarlock_base::observe::{gauge, metric_type};
-use oarlock_node::request::ZnodeStatus;
+use oarlock_node::core::request::ZnodeStatus;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use std::fmt;

@@ -3,8 +3,8 @@
 use super::door::NativeDoor;
 use super::errors;
 use super::session::{keep_alive, session_with_secret};
-use oarlock_node::request::Refusal;
-use oarlock_node::sites::SiteStatus;
+use oarlock_node::core::request::Refusal;
+use oarlock_node::core::sites::SiteStatus;
 use oarlock_proto::v1;
 use oarlock_types::site::{SiteRecord, Timeline};
 use oarlock_types::{Revision, SessionId};

@@ -7,7 +7,7 @@ use super::convert::{self, Form, invalid, outcome};
 use super::door::NativeDoor;
 use super::errors::{self, status};
 use crate::auth::draw_key;
-use oarlock_node::request::{Consistency, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{Consistency, MemberRequest, WriteRequest};
 use oarlock_proto::v1::{self, auth_server::Auth};
 use oarlock_types::auth::{AccessExplanation, AuthOp, AuthQuery, AuthReply, Password, ResourceKind};
 use oarlock_types::command::QueryReply;

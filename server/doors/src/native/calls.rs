@@ -9,7 +9,7 @@ use super::key_reuse;
 use super::ops::within;
 use super::session::explain_keep_alive;
 use crate::port::unary::{CallStep, Unary, UnaryRequest};
-use oarlock_node::request::{self, MemberRequest};
+use oarlock_node::core::request::{self, MemberRequest};
 use oarlock_proto::v1;
 use oarlock_types::{Caller, SessionId};
 use prost::Message;

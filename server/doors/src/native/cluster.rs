@@ -6,7 +6,7 @@ use super::errors::{self, status};
 use super::invitations;
 use super::sites::site_of_new_member;
 use crate::auth::AdminAction;
-use oarlock_node::request::{AdminRequest, MemberRequest, MemberStatus, Refusal, WriteRequest};
+use oarlock_node::core::request::{AdminRequest, MemberRequest, MemberStatus, Refusal, WriteRequest};
 use oarlock_proto::v1::{self, cluster_server::Cluster};
 use oarlock_types::command::{ClusterMember, InvitationOp, MembershipObstacle};
 use oarlock_types::{Command, MemberId, Query, Rejection};

@@ -11,8 +11,10 @@ use crate::ask::follow::{Feed, FeedMessage};
 use bytes::Bytes;
 use oarlock_base::ledger::{Charge, MemoryUse};
 use oarlock_base::net::remote;
-use oarlock_node::handle::StreamPurpose;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, Refusal, WatchSpec, WriteRequest};
+use oarlock_node::core::request::{
+    Consistency, MemberReply, MemberRequest, Refusal, WatchSpec, WriteRequest,
+};
+use oarlock_node::shell::handle::StreamPurpose;
 use oarlock_proto::v1;
 use oarlock_types::command::{
     Compare, CompareOp, CompareTarget, KeyRange, KeyValue, KvOp, KvOpReply, KvPut, KvTxn, QueryReply,

@@ -10,9 +10,11 @@ use oarlock_base::config::ZooKeeperSettings;
 use oarlock_base::net::remote;
 use oarlock_base::tls::Authorities;
 use oarlock_base::tls::authority::IssuingAuthority;
-use oarlock_node::handle::{Conn, Handle, ReplySink};
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus, Refusal, WriteRequest};
-use oarlock_node::runtime::SiteOperations;
+use oarlock_node::core::request::{
+    Consistency, MemberReply, MemberRequest, MemberStatus, Refusal, WriteRequest,
+};
+use oarlock_node::shell::handle::{Conn, Handle, ReplySink};
+use oarlock_node::shell::runtime::SiteOperations;
 use oarlock_proto::v1;
 use oarlock_types::auth::{AuthOp, AuthRejection, AuthSecret, Denial, MissingAccess, ResourceKind, Right};
 use oarlock_types::command::{KeyRange, KvTxn, QueryReply};

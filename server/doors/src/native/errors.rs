@@ -8,7 +8,7 @@ use super::door::NativeDoor;
 use super::subjects::SubjectRejection;
 use crate::auth::{InvalidToken, unknown_certificate_user};
 use bytes::Bytes;
-use oarlock_node::request::{Certainty, Refusal};
+use oarlock_node::core::request::{Certainty, Refusal};
 use oarlock_proto::v1;
 use oarlock_types::Rejection;
 use oarlock_types::auth::AuthRejection;

@@ -11,7 +11,7 @@ use crate::ask::follow::{Feed, FeedMessage};
 use futures::Stream;
 use oarlock_base::ledger::{Charge, MemoryUse};
 use oarlock_base::net::remote;
-use oarlock_node::request::{Consistency, MemberRequest, Refusal};
+use oarlock_node::core::request::{Consistency, MemberRequest, Refusal};
 use oarlock_proto::v1;
 use oarlock_types::{Cause, Event, Query, Rejection, Revision, SessionId};
 use std::pin::Pin;

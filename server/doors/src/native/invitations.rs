@@ -7,7 +7,7 @@ use super::sites::site_of_new_member;
 use oarlock_base::config::{JoinSecret, JoinToken, Url, sha256, texts};
 use oarlock_base::net::remote;
 use oarlock_base::wall_clock::now_ms;
-use oarlock_node::request::{AdminRequest, Consistency, InvitedMember, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{AdminRequest, Consistency, InvitedMember, MemberRequest, WriteRequest};
 use oarlock_proto::v1;
 use oarlock_types::command::{ClusterMember, InvitationOp, NewInvitation, QueryReply, SecretHash};
 use oarlock_types::limits::INVITATION_MS_MAX;
@@ -210,8 +210,8 @@ mod tests {
     use crate::auth::Authenticator;
     use crate::native::door::NativeLimits;
     use futures::FutureExt;
-    use oarlock_node::handle::{Handle, LocalMember};
-    use oarlock_node::mailbox::MailboxLimits;
+    use oarlock_node::shell::handle::{Handle, LocalMember};
+    use oarlock_node::shell::mailbox::MailboxLimits;
 
     #[tokio::test]
     async fn a_crowd_of_strangers_at_one_address_is_short() {

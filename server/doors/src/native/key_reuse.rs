@@ -1,7 +1,7 @@
 //! Detection of an idempotency key that is used again for a different request, for callers that ask for it.
 
 use super::convert::{Form, write};
-use oarlock_node::request::{MemberReply, MemberRequest, RequestResult};
+use oarlock_node::core::request::{MemberReply, MemberRequest, RequestResult};
 use oarlock_proto::{DETECT_REUSE_HEADER, KEY_REUSED_HEADER, v1};
 use prost::Message;
 use tonic::metadata::{MetadataMap, MetadataValue};

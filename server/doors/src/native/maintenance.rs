@@ -7,7 +7,7 @@ use super::snapshots;
 use crate::auth::{AdminAction, draw_key};
 use crate::port::snapshots::Messages;
 use oarlock_base::observe::process::resident_bytes;
-use oarlock_node::request::{Consistency, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{Consistency, MemberRequest, WriteRequest};
 use oarlock_proto::v1::{self, maintenance_server::Maintenance};
 use oarlock_types::auth::AuthOp;
 use oarlock_types::command::QueryReply;

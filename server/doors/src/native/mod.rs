@@ -1,4 +1,4 @@
-//! The native API: gRPC services on top of [`Handle`](oarlock_node::handle::Handle).
+//! The native API: gRPC services on top of [`Handle`](oarlock_node::shell::handle::Handle).
 //!
 //! Each request is validated and converted ([`convert`]) and sent to the node, and the node's reply is
 //! converted back. This module does not depend on Raft.

@@ -3,7 +3,7 @@
 use super::convert::{Form, invalid, key, read, watch, write};
 use super::tags::{ID_END, ReplyKind};
 use super::{locks, pools};
-use oarlock_node::request::{MemberRequest, WatchSpec, WriteRequest};
+use oarlock_node::core::request::{MemberRequest, WatchSpec, WriteRequest};
 use oarlock_proto::v1::{self, client_op::Op};
 use oarlock_types::command::KeyRange;
 use oarlock_types::limits::VALUE_BYTES_MAX;

@@ -11,7 +11,7 @@ use crate::ask::attached;
 use crate::auth::secrets::secrets_match;
 use crate::port::unary;
 use bytes::Bytes;
-use oarlock_node::request::{Consistency, MemberRequest, Refusal, WriteRequest};
+use oarlock_node::core::request::{Consistency, MemberRequest, Refusal, WriteRequest};
 use oarlock_proto::v1::{self, sessions_server::Sessions};
 use oarlock_types::auth::{AuthRejection, Denial, MissingAccess};
 use oarlock_types::command::{OutcomeKey, SessionInfo};

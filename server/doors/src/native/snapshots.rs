@@ -3,7 +3,7 @@
 use super::errors::{self, status};
 use crate::port::snapshots::{self, Messages, SnapshotSource};
 use bytes::Bytes;
-use oarlock_node::request::Refusal;
+use oarlock_node::core::request::Refusal;
 use oarlock_proto::v1::{self, SnapshotChunk, SnapshotInfo};
 use std::io;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use super::convert::outcome::{Out, unexpected};
 use super::convert::{Form, invalid};
 use super::{locks, pools};
 use bytes::Bytes;
-use oarlock_node::request::MemberReply;
+use oarlock_node::core::request::MemberReply;
 use oarlock_proto::v1::{self, server_item::Item};
 use oarlock_types::command::{QueryReply, ReplyBody};
 use oarlock_types::event::Keyspace;

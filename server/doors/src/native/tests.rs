@@ -3,8 +3,8 @@
 use super::door::{NativeDoor, NativeLimits};
 use super::routes;
 use bytes::Bytes;
-use oarlock_node::handle::{Handle, LocalMember};
-use oarlock_node::mailbox::MailboxLimits;
+use oarlock_node::shell::handle::{Handle, LocalMember};
+use oarlock_node::shell::mailbox::MailboxLimits;
 use oarlock_proto::v1::{self, client_op::Op, server_item::Item};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};

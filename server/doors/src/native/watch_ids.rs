@@ -1,7 +1,7 @@
 //! The watches of one stream, by the ids that the client has chosen.
 
 use super::convert::{Form, invalid};
-use oarlock_node::request::Refusal;
+use oarlock_node::core::request::Refusal;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 

@@ -5,7 +5,7 @@ use super::door::NativeDoor;
 use super::errors::{self, status};
 use bytes::Bytes;
 use oarlock_base::net::remote;
-use oarlock_node::request::{Consistency, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{Consistency, MemberRequest, WriteRequest};
 use oarlock_proto::v1::{self, znodes_server::Znodes};
 use oarlock_types::auth::{AuthQuery, AuthReply, ROOT_ROLE};
 use oarlock_types::command::QueryReply;
@@ -112,7 +112,7 @@ impl Znodes for ZnodeService {
 
         let written = door.ask(MemberRequest::Write(WriteRequest::of(Command::Tree(op)))).await;
         let header = match written.map_err(status)? {
-            oarlock_node::request::MemberReply::Written(reply) => outcome::written_header(&reply),
+            oarlock_node::core::request::MemberReply::Written(reply) => outcome::written_header(&reply),
             other => return Err(status(outcome::unexpected("a restore of znodes", &other))),
         };
         Ok(Response::new(v1::RestoreZnodesResponse { header: Some(door.sign(header)) }))

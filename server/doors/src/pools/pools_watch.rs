@@ -3,8 +3,8 @@
 use crate::ask::follow::{self, Feed};
 use bytes::Bytes;
 use futures::FutureExt;
-use oarlock_node::handle::Handle;
-use oarlock_node::request::{Refusal, WatchSpec};
+use oarlock_node::core::request::{Refusal, WatchSpec};
+use oarlock_node::shell::handle::Handle;
 use oarlock_types::command::KeyRange;
 use oarlock_types::event::Keyspace;
 use oarlock_types::pool::PoolEvent;

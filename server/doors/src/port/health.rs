@@ -23,8 +23,8 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures::future::join_all;
-use oarlock_node::handle::{Handle, MemberFreshness, OutOfService};
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, MemberStatus};
+use oarlock_node::shell::handle::{Handle, MemberFreshness, OutOfService};
 use oarlock_types::Caller;
 use oarlock_types::Query as StateQuery;
 use oarlock_types::command::{AlarmKind, KeyRange, RangeQuery};
@@ -245,8 +245,8 @@ fn code(is_good: bool) -> StatusCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use oarlock_node::handle::LocalMember;
-    use oarlock_node::mailbox::MailboxLimits;
+    use oarlock_node::shell::handle::LocalMember;
+    use oarlock_node::shell::mailbox::MailboxLimits;
 
     #[tokio::test(start_paused = true)]
     async fn probes_get_a_response_from_a_stuck_member() {

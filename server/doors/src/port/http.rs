@@ -14,7 +14,7 @@ use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use oarlock_base::config::Emulation;
-use oarlock_node::handle::Handle;
+use oarlock_node::shell::handle::Handle;
 use std::sync::Arc;
 
 /// State that the handlers of `/version` and `/metrics` read.

@@ -14,7 +14,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use oarlock_base::config::{Names, Web};
 use oarlock_base::net::remote;
-use oarlock_node::handle::Handle;
+use oarlock_node::shell::handle::Handle;
 use std::net::IpAddr;
 
 /// Rules for requests from web pages.

@@ -7,8 +7,8 @@
 
 use super::h2::UnaryBody;
 use futures::future::BoxFuture;
-use oarlock_node::handle::Handle;
-use oarlock_node::request::{self, MemberRequest};
+use oarlock_node::core::request::{self, MemberRequest};
+use oarlock_node::shell::handle::Handle;
 use oarlock_types::Caller;
 use prost::Message;
 use tonic::metadata::MetadataMap;

@@ -6,7 +6,7 @@
 use super::lock_session::LockSession;
 use crate::ask::follow::{Feed, FeedMessage};
 use crate::http_api::HttpApiError;
-use oarlock_node::request::{EventFilter, WatchSpec};
+use oarlock_node::core::request::{EventFilter, WatchSpec};
 use oarlock_types::command::KeyRange;
 use oarlock_types::event::Keyspace;
 use oarlock_types::lock::LockEvent;

@@ -9,7 +9,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use oarlock_base::observe::discovery::ServiceCall;
-use oarlock_node::request::{Consistency, WriteRequest};
+use oarlock_node::core::request::{Consistency, WriteRequest};
 use oarlock_types::command::{
     Compare, CompareOp, CompareTarget, Guard, IdempotencyKey, KeyRange, KvOp, KvPut, KvTxn, QueryReply,
     RangeQuery, ReplyBody, shown,

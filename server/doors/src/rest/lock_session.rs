@@ -15,7 +15,7 @@ use crate::auth::secrets::secrets_match;
 use crate::http_api::{HttpApiError, unexpected};
 use axum::http::StatusCode;
 use bytes::Bytes;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
 use oarlock_types::auth::{AuthQuery, AuthReply};
 use oarlock_types::command::{KeyRange, OutcomeKey, QueryReply, SessionInfo, shown};
 use oarlock_types::lock::reply::ClaimState;

@@ -7,7 +7,7 @@ use crate::login::{LoginFailed, SaslMechanism, SaslStep};
 use crate::request::{RequestWork, opcode};
 use crate::response::code;
 use bytes::Bytes;
-use oarlock_node::request::{MemberRequest, ZnodeRequest};
+use oarlock_node::core::request::{MemberRequest, ZnodeRequest};
 
 impl ZooKeeperClientConnection {
     /// Returns the Kerberos token that the connection waits for. Pass its result to

@@ -27,7 +27,7 @@ use crate::response::{self, LENGTH_BYTES, code};
 use bytes::{Buf, Bytes, BytesMut};
 use oarlock_base::config::ZooKeeperSettings;
 use oarlock_base::observe::zookeeper::ZooKeeperTraffic;
-use oarlock_node::request::{
+use oarlock_node::core::request::{
     Consistency, MemberRequest, Refusal, RequestResult, TaggedRequest, WriteRequest,
 };
 use oarlock_state::planted;

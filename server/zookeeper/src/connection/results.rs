@@ -18,7 +18,7 @@ use crate::request::{RequestWork, opcode};
 use crate::response::{self, code};
 use bytes::BytesMut;
 use oarlock_base::observe::zookeeper::ZooKeeperTraffic;
-use oarlock_node::request::{Certainty, MemberReply, Refusal, RequestResult, WatchFrame, ZnodeRequest};
+use oarlock_node::core::request::{Certainty, MemberReply, Refusal, RequestResult, WatchFrame, ZnodeRequest};
 use oarlock_types::command::{QueryReply, ReplyBody};
 use oarlock_types::tree::jute::{put_bytes, put_nullable};
 use oarlock_types::tree::{TreeOp, TreeRejection};

@@ -2,7 +2,7 @@
 
 use super::{OpenRequest, ZooKeeperClientConnection};
 use crate::request::RequestWork;
-use oarlock_node::request::{RequestResult, ZnodeRequest};
+use oarlock_node::core::request::{RequestResult, ZnodeRequest};
 use oarlock_types::tree::TreeOp;
 
 /// Returns the memory of a request's list of operations or paths, which may be many times its frame.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::fuzzing::{attached, connecting, frame};
-use oarlock_node::request::{MemberReply, WatchFrame, ZnodeChange, ZnodeEvent};
+use oarlock_node::core::request::{MemberReply, WatchFrame, ZnodeChange, ZnodeEvent};
 use oarlock_types::command::{QueryReply, ReplyBody};
 use oarlock_types::tree::TreeReply;
 use oarlock_types::tree::jute::JuteReader;

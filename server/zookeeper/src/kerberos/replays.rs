@@ -5,8 +5,8 @@
 //! remembers these logins as idempotency keys.
 
 use bytes::Bytes;
-use oarlock_node::handle::Handle;
-use oarlock_node::request::{MemberReply, MemberRequest, Refusal, WriteRequest};
+use oarlock_node::core::request::{MemberReply, MemberRequest, Refusal, WriteRequest};
+use oarlock_node::shell::handle::Handle;
 use oarlock_types::command::IdempotencyKey;
 use oarlock_types::tree::op::ANY_VERSION;
 use oarlock_types::tree::{TreeOp, path};

@@ -4,8 +4,8 @@
 #![no_main]
 
 use oarlock_client::offline::fuzzing as outbox;
-use oarlock_node::archive::fuzzing as archive;
 use oarlock_node::fuzzing::FuzzInput;
+use oarlock_node::recovery::archive::fuzzing as archive;
 use oarlock_node::storage::fuzzing as snapshot;
 
 const SNAPSHOT: u8 = b'S';

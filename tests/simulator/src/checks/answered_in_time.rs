@@ -6,7 +6,7 @@
 //! connection.
 
 use super::{Checked, Violation};
-use oarlock_node::request::MemberRequest;
+use oarlock_node::core::request::MemberRequest;
 use std::collections::BTreeMap;
 
 /// Microseconds for which a member has been awake since its start, on its own clock. A process that is paused, or gets
@@ -87,7 +87,7 @@ impl AnsweredInTime {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use oarlock_node::request::{Consistency, WriteRequest};
+    use oarlock_node::core::request::{Consistency, WriteRequest};
     use oarlock_types::{Command, Query, SessionId};
 
     fn rests_at(check: &mut AnsweredInTime, awake: AwakeTime) -> Checked {

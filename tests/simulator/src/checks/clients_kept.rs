@@ -7,7 +7,7 @@
 use super::session_not_early::Expiry;
 use super::{Checked, Violation};
 use crate::history::Time;
-use oarlock_node::handle::MemberFreshness;
+use oarlock_node::shell::handle::MemberFreshness;
 
 const CHECK: &str = "clients_kept";
 

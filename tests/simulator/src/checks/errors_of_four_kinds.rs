@@ -59,7 +59,7 @@ mod tests {
     use super::*;
     use crate::history::{put, value_of};
     use bytes::Bytes;
-    use oarlock_node::request::{MemberReply, MemberRequest, Refusal, WriteRequest};
+    use oarlock_node::core::request::{MemberReply, MemberRequest, Refusal, WriteRequest};
     use oarlock_types::command::ReplyBody;
     use oarlock_types::{Command, CommandReply, Index, Proposal, ProposalId, Rejection, Revision};
 

@@ -6,7 +6,7 @@
 
 use super::{Checked, Violation};
 use crate::history::{ClientOperation, SimulatedOutcome, numbers_written};
-use oarlock_node::request::{MemberReply, MemberRequest};
+use oarlock_node::core::request::{MemberReply, MemberRequest};
 use oarlock_types::command::{OutcomeKey, QueryReply, ReplyBody};
 use oarlock_types::lock::LockReply;
 use oarlock_types::{CommandReply, CommandResult, Proposal, Query, Rejection};
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
     use crate::history::{put, value_of};
     use bytes::Bytes;
-    use oarlock_node::request::{Consistency, WriteRequest};
+    use oarlock_node::core::request::{Consistency, WriteRequest};
     use oarlock_types::command::TxnReply;
     use oarlock_types::{Command, Index, ProposalId, RequestId, Revision, SessionId};
 

@@ -8,7 +8,7 @@
 use super::Violation;
 use crate::history::{ClientOperation, number_in};
 use oarlock_faults::check::linearizable::search::{self, Model, OrderSearchResult};
-use oarlock_node::request::Consistency;
+use oarlock_node::core::request::Consistency;
 use oarlock_types::command::{CompareTarget, KeyRange, KvOp, KvOpReply, KvTxn};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Checks that log time advances no faster than true time, whatever the wall clocks say. Every delay and time to live
 //! relies on it.
 //!
-//! Source: `server/node/src/applier/log_clock.rs`.
+//! Source: `server/node/src/core/applier/log_clock.rs`.
 
 use super::{Checked, Violation};
 use crate::history::Time;

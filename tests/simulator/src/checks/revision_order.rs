@@ -7,7 +7,7 @@
 use super::{Checked, Violation};
 use crate::history::{ClientOperation, Time};
 use crate::model::kv::{Changes, KvModel};
-use oarlock_node::request::Consistency;
+use oarlock_node::core::request::Consistency;
 use oarlock_types::Event;
 use oarlock_types::event::Keyspace;
 use std::collections::{BTreeMap, BTreeSet};
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
     use crate::history::{SimulatedOutcome, put, value_of};
     use bytes::Bytes;
-    use oarlock_node::request::{MemberReply, MemberRequest, WriteRequest};
+    use oarlock_node::core::request::{MemberReply, MemberRequest, WriteRequest};
     use oarlock_types::command::{
         KeyRange, KeyValue, KvOpReply, QueryReply, RangeQuery, RangeReply, ReplyBody, TxnReply,
     };

@@ -3,7 +3,7 @@
 
 use super::{Checked, Violation};
 use crate::history::{ClientOperation, SimulatedOutcome, Time};
-use oarlock_node::request::{MemberReply, MemberRequest};
+use oarlock_node::core::request::{MemberReply, MemberRequest};
 use oarlock_types::Command;
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ pub fn check(history: &[ClientOperation]) -> Checked {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use oarlock_node::request::WriteRequest;
+    use oarlock_node::core::request::WriteRequest;
     use oarlock_types::command::ReplyBody;
     use oarlock_types::{CommandReply, Index, RequestId, Revision, SessionId};
 

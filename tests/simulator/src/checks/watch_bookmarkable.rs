@@ -5,7 +5,7 @@
 
 use super::{Checked, Violation};
 use crate::watch_record::WatchRecord;
-use oarlock_node::request::WatchFrame;
+use oarlock_node::core::request::WatchFrame;
 
 /// Checks one watch.
 pub fn check(watch: &WatchRecord) -> Checked {

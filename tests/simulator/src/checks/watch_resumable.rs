@@ -5,7 +5,7 @@
 
 use super::{Checked, Violation};
 use crate::watch_record::WatchRecord;
-use oarlock_node::request::WatchFrame;
+use oarlock_node::core::request::WatchFrame;
 
 /// Checks the first frame of a watch, and that nothing follows its last frame.
 pub fn check(watch: &WatchRecord) -> Checked {
@@ -34,7 +34,7 @@ pub fn check(watch: &WatchRecord) -> Checked {
 mod tests {
     use super::*;
     use crate::watch_record::samples::{events, watch};
-    use oarlock_node::request::Refusal;
+    use oarlock_node::core::request::Refusal;
     use oarlock_types::Revision;
 
     #[test]

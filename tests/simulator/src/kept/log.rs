@@ -15,7 +15,7 @@
 
 use super::replica::{EntryEffects, ReplayedState};
 use bytes::Bytes;
-use oarlock_node::log_format::{
+use oarlock_node::core::log_format::{
     MembershipProposal, decode_batch, decode_membership, encode_batch, encode_membership,
 };
 use oarlock_state::AppliedEntry;

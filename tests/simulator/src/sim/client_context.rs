@@ -8,7 +8,7 @@ use crate::checks::lock_exclusive::ObservedHold;
 use crate::checks::session_not_early::Promise;
 use crate::history::ClientOperation;
 use crate::watch_record::WatchRecord;
-use oarlock_node::request::{MemberReply, MemberRequest, Refusal, RequestResult as Answered};
+use oarlock_node::core::request::{MemberReply, MemberRequest, Refusal, RequestResult as Answered};
 use oarlock_types::ReleaseLevel;
 use std::collections::BTreeMap;
 

@@ -7,7 +7,7 @@ use super::network::PacketEndpoint;
 use super::queue::{MS, SECOND, Time};
 use super::world::{FaultEnd, SimEvent, World};
 use crate::checks::Checked;
-use oarlock_node::request::AdminRequest;
+use oarlock_node::core::request::AdminRequest;
 use oarlock_types::MemberId;
 
 impl World {

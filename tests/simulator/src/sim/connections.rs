@@ -5,9 +5,9 @@ use super::network::PacketEndpoint;
 use super::node::Node;
 use super::queue::{MS, SECOND};
 use super::world::{ClientConnection, ProcessId, SimEvent, World};
-use oarlock_node::handle::StreamPurpose;
-use oarlock_node::io::CoreInput;
-use oarlock_node::request::MemberRequest;
+use oarlock_node::core::io::CoreInput;
+use oarlock_node::core::request::MemberRequest;
+use oarlock_node::shell::handle::StreamPurpose;
 use oarlock_types::Command;
 
 impl World {

@@ -5,7 +5,7 @@ use super::node::ApplyNote;
 use super::queue::{SECOND, Time};
 use crate::checks::exactly_once::Execution;
 use crate::history::{ClientOperation, SimulatedOutcome};
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest};
 use oarlock_types::command::{KvOp, KvPut, KvTxn, Update};
 use oarlock_types::event::{Cause, EventKind};
 use oarlock_types::lock::LockEvent;

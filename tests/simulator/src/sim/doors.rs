@@ -5,8 +5,8 @@
 use super::node::TICK_MS;
 use super::queue::{MS, SECOND, Time};
 use super::world::{SimEvent, World};
-use oarlock_node::handle::{MemberFreshness, StreamPurpose, mark_lifetime_us};
-use oarlock_node::request::Origin;
+use oarlock_node::core::request::Origin;
+use oarlock_node::shell::handle::{MemberFreshness, StreamPurpose, mark_lifetime_us};
 use oarlock_types::Gate;
 use std::collections::BTreeMap;
 

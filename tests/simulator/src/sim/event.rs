@@ -5,10 +5,10 @@ use super::node::Checkpoint;
 use super::queue::Time;
 use super::zookeeper::ZooKeeperEvent;
 use bytes::Bytes;
-use oarlock_node::apply_job::ApplyJob;
-use oarlock_node::consensus::SyncJob;
-use oarlock_node::handle::StreamPurpose;
-use oarlock_node::request::{MemberRequest, RequestResult as Answered, WatchFrame};
+use oarlock_node::core::apply_job::ApplyJob;
+use oarlock_node::core::consensus::SyncJob;
+use oarlock_node::core::request::{MemberRequest, RequestResult as Answered, WatchFrame};
+use oarlock_node::shell::handle::StreamPurpose;
 use oarlock_node::storage::state::FlushJob;
 use oarlock_proto::unstable::peer::Envelope;
 

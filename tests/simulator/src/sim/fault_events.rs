@@ -11,7 +11,7 @@ use super::queue::{MS, SECOND, Time};
 use super::thresholds::Thresholds;
 use super::world::{ClientConnection, FaultEnd, ProcessId, SimEvent, World};
 use crate::checks::{Checked, Violation};
-use oarlock_node::request::{AdminRequest, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{AdminRequest, MemberRequest, WriteRequest};
 use oarlock_types::site::SiteId;
 use oarlock_types::{Command, MemberId, Revision};
 use std::collections::BTreeMap;

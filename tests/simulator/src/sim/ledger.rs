@@ -18,7 +18,7 @@ use crate::checks::state_agreement::StateAgreement;
 use crate::checks::{Checked, Violation};
 use crate::pool_record::TimedPoolEvent;
 use bytes::Bytes;
-use oarlock_node::log_format::{decode_batch, encode_batch};
+use oarlock_node::core::log_format::{decode_batch, encode_batch};
 use oarlock_state::AppliedEntry;
 use oarlock_types::event::Cause;
 use oarlock_types::lock::{LockClaim, LockEvent, LockLoss};

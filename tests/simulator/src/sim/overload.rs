@@ -3,8 +3,8 @@
 use super::chance::Chance;
 use super::queue::{SECOND, Time};
 use super::world::World;
-use oarlock_node::client_room::ClientRoom;
-use oarlock_node::request::Origin;
+use oarlock_node::core::client_room::ClientRoom;
+use oarlock_node::core::request::Origin;
 use std::sync::{Mutex, MutexGuard};
 
 /// Microseconds after a refused response at which the next round runs, as in the server.

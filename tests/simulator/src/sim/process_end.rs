@@ -4,7 +4,7 @@
 use super::network::PacketEndpoint;
 use super::queue::{MS, SECOND, Time};
 use super::world::{ProcessId, SimEvent, World};
-use oarlock_node::io::CoreInput;
+use oarlock_node::core::io::CoreInput;
 use oarlock_types::MemberId;
 
 /// Minimum and maximum pause between two checks whether a process is still down.

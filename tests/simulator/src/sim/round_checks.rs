@@ -5,8 +5,8 @@ use super::queue::{MS, SECOND, Time};
 use super::thresholds::Thresholds;
 use super::world::World;
 use crate::checks::{Checked, release_level};
-use oarlock_node::messages::LEADER_PROPOSAL;
-use oarlock_node::request::MemberRequest;
+use oarlock_node::core::messages::LEADER_PROPOSAL;
+use oarlock_node::core::request::MemberRequest;
 use oarlock_types::{Command, EntryBody, LogEntry};
 
 /// Time by which a request may exceed its timeout while the member is awake. Deadlines are checked at ticks. A

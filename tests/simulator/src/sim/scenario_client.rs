@@ -6,10 +6,10 @@ use super::world::{ClientConnection, SimEvent, World};
 use crate::checks::session_not_early::Promise;
 use crate::history::{ClientOperation, SimulatedOutcome};
 use crate::watch_record::WatchRecord;
-use oarlock_node::handle::StreamPurpose;
-use oarlock_node::request::{
+use oarlock_node::core::request::{
     Certainty, MemberReply, MemberRequest, Refusal, RequestResult as Answered, WatchFrame, WatchSpec,
 };
+use oarlock_node::shell::handle::StreamPurpose;
 use oarlock_types::command::ReplyBody;
 use oarlock_types::{Command, Rejection};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! Settings of the simulated servers.
 
 use super::node::TICK_MS;
-use oarlock_node::member_core::CoreOptions;
+use oarlock_node::core::member_core::CoreOptions;
 use oarlock_node::storage::state::StateOptions;
 use oarlock_state::CountIndexOptions;
 

@@ -5,7 +5,7 @@ use super::client::ClientContext;
 use super::queue::{MS, Time};
 use crate::watch_record::WatchRecord;
 use bytes::Bytes;
-use oarlock_node::request::{MemberRequest, Refusal, RequestResult as Answered, WatchFrame, WatchSpec};
+use oarlock_node::core::request::{MemberRequest, Refusal, RequestResult as Answered, WatchFrame, WatchSpec};
 use oarlock_types::command::KeyRange;
 use oarlock_types::event::Keyspace;
 use oarlock_types::{Rejection, Revision};

@@ -4,7 +4,7 @@
 use super::chance::Chance;
 use crate::history::{delete, put, swap, value_of};
 use bytes::Bytes;
-use oarlock_node::request::Consistency;
+use oarlock_node::core::request::Consistency;
 use oarlock_types::command::{KeyRange, KvOp, KvPut, KvTxn, RangeQuery, Update};
 use oarlock_types::tree::{CreateZnode, TreeOp, ZnodeKind};
 use oarlock_types::{Command, Query, Revision, SessionId};

@@ -23,7 +23,7 @@ use crate::checks::session_not_early::Promise;
 use crate::checks::{Checked, Violation};
 use crate::history::ClientOperation;
 use crate::watch_record::WatchRecord;
-use oarlock_node::io::{CoreInput, CoreOutput};
+use oarlock_node::core::io::{CoreInput, CoreOutput};
 use oarlock_types::command::ClusterMember;
 use oarlock_types::{MemberId, ReleaseLevel};
 use std::collections::BTreeMap;

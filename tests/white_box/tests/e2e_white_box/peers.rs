@@ -3,8 +3,8 @@
 use oarlock_base::config::Url;
 use oarlock_base::net::dial::Dialer;
 use oarlock_client::Tls;
-use oarlock_node::peer::HandshakeIdentity;
-use oarlock_node::peer::probe::probe;
+use oarlock_node::shell::peer::HandshakeIdentity;
+use oarlock_node::shell::peer::probe::probe;
 use oarlock_test_cluster::{Certificates, Cluster};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
 use oarlock_base::observe::discovery::ServiceCall;
-use oarlock_node::request::{Consistency, MemberReply};
+use oarlock_node::core::request::{Consistency, MemberReply};
 use oarlock_proto::registry::{self, Health, Instance};
 use oarlock_types::command::{
     Compare, CompareOp, CompareTarget, KeyRange, KeyValue, KvOp, KvPut, KvTxn, QueryReply, RangeQuery,

@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use oarlock_base::observe::discovery::ServiceCall;
-use oarlock_node::request::Consistency;
+use oarlock_node::core::request::Consistency;
 use oarlock_proto::registry;
 use oarlock_types::Caller;
 use oarlock_types::command::KeyRange;

@@ -164,8 +164,8 @@ mod tests {
     use crate::discovery::table::ServiceTable;
     use oarlock_base::observe::discovery::DiscoveryCounts;
     use oarlock_base::tasks::Tasks;
-    use oarlock_node::handle::{Handle, LocalMember};
-    use oarlock_node::mailbox::MailboxLimits;
+    use oarlock_node::shell::handle::{Handle, LocalMember};
+    use oarlock_node::shell::mailbox::MailboxLimits;
     use oarlock_types::command::KeyValue;
     use oarlock_types::{Revision, SessionId};
     use slog::{Discard, Logger, o};

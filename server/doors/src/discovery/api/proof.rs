@@ -4,7 +4,7 @@ use super::ServiceApi;
 use crate::auth::secrets::secrets_match;
 use crate::http_api::{HttpApiError, unexpected};
 use axum::http::{HeaderMap, StatusCode};
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest};
 use oarlock_types::command::{QueryReply, SessionInfo};
 use oarlock_types::{Caller, Query, SessionId};
 

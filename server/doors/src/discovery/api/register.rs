@@ -18,7 +18,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
 use oarlock_base::observe::discovery::ServiceCall;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
 use oarlock_proto::registry::{self, Instance};
 use oarlock_types::command::{
     Compare, CompareOp, CompareTarget, KeyRange, KeyValue, KvOp, KvOpReply, KvPut, KvTxn, OpenSession,

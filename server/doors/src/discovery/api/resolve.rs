@@ -15,7 +15,7 @@ use axum::response::Response;
 use oarlock_base::ledger::{Charge, MemoryUse};
 use oarlock_base::net::remote;
 use oarlock_base::observe::discovery::ServiceCall;
-use oarlock_node::request::Consistency;
+use oarlock_node::core::request::Consistency;
 use oarlock_proto::registry;
 use oarlock_types::command::{KeyRange, RangeQuery};
 use oarlock_types::{Caller, Revision};

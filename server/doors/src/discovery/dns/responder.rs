@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use hickory_proto::op::ResponseCode;
 use oarlock_base::observe::discovery::DiscoveryCounts;
 use oarlock_base::open_files::OpenFileLimits;
-use oarlock_node::handle::Handle;
+use oarlock_node::shell::handle::Handle;
 use oarlock_types::Caller;
 use std::net::IpAddr;
 use std::sync::Arc;

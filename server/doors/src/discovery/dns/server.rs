@@ -137,8 +137,8 @@ mod tests {
     use crate::discovery::dns::zone::Zone;
     use oarlock_base::config::{Config, Settings};
     use oarlock_base::observe::discovery::DiscoveryCounts;
-    use oarlock_node::handle::{Handle, LocalMember};
-    use oarlock_node::mailbox::MailboxLimits;
+    use oarlock_node::shell::handle::{Handle, LocalMember};
+    use oarlock_node::shell::mailbox::MailboxLimits;
     use tokio::net::UdpSocket;
 
     #[tokio::test]

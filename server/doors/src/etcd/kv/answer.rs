@@ -5,7 +5,7 @@ use super::txn::{OpShape, TxnShape};
 use crate::etcd::convert::{record, records};
 use crate::etcd::door::{EtcdDoor, to_i64};
 use crate::etcd::errors;
-use oarlock_node::request::MemberReply;
+use oarlock_node::core::request::MemberReply;
 use oarlock_proto::etcd::etcdserverpb::{
     DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse, response_op,
 };

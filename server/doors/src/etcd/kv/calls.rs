@@ -13,7 +13,7 @@ use crate::etcd::errors;
 use crate::port::h2::UnaryBody;
 use crate::port::unary::{CallResult, CallStep, Unary, UnaryRequest};
 use futures::FutureExt;
-use oarlock_node::request::{self, Consistency, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{self, Consistency, MemberRequest, WriteRequest};
 use oarlock_proto::etcd::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
     TxnRequest, TxnResponse,

@@ -2,7 +2,7 @@
 
 use crate::etcd::door::{EtcdCaller, EtcdDoor};
 use crate::etcd::errors;
-use oarlock_node::request::{MemberReply, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{MemberReply, MemberRequest, WriteRequest};
 use oarlock_proto::etcd::etcdserverpb::CompactionRequest;
 use oarlock_types::{Command, Revision};
 use std::time::Duration;

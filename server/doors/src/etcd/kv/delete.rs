@@ -8,7 +8,7 @@ use super::consistency;
 use super::gather::{GatherShare, Gathered, gather};
 use super::plan::{ReadPlan, ReadRemainder};
 use crate::etcd::door::{EtcdCaller, EtcdDoor};
-use oarlock_node::request::{MemberRequest, WriteRequest};
+use oarlock_node::core::request::{MemberRequest, WriteRequest};
 use oarlock_types::command::{
     Compare, CompareOp, CompareTarget, KeyRange, KvOp, KvOpReply, KvTxn, RangeQuery, TxnReply,
 };

@@ -5,7 +5,7 @@
 //! same response as the first one, with `oarlock-repeated` in the metadata.
 
 use super::answer::{KvTxnOutcome, other_write};
-use oarlock_node::request::WriteRequest;
+use oarlock_node::core::request::WriteRequest;
 use oarlock_types::command::IdempotencyKey;
 use oarlock_types::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use oarlock_types::{RequestId, SessionId};

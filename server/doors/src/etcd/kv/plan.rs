@@ -5,7 +5,7 @@
 
 use super::super::convert::key_range;
 use crate::ask::pages::PagedRead;
-use oarlock_node::request::Consistency;
+use oarlock_node::core::request::Consistency;
 use oarlock_proto::etcd::etcdserverpb::{
     RangeRequest,
     range_request::{SortOrder, SortTarget},

@@ -5,7 +5,7 @@ use super::gather::{self, GatherShare, Gathered};
 use super::plan::ReadPlan;
 use super::txn::{OpShape, TxnShape};
 use crate::etcd::door::{EtcdCaller, EtcdDoor};
-use oarlock_node::request::Consistency;
+use oarlock_node::core::request::Consistency;
 use oarlock_types::command::{KvOpReply, RangeReply, TxnReply};
 use tonic::Status;
 

@@ -8,7 +8,7 @@ use crate::etcd::errors::{self, EtcdError};
 use bytes::Bytes;
 use oarlock_base::ledger::{Ledger, MemoryUse};
 use oarlock_base::net::remote::Remote;
-use oarlock_node::request::WriteRequest;
+use oarlock_node::core::request::WriteRequest;
 use oarlock_proto::etcd::etcdserverpb::{
     self as pb, compare, compare::CompareResult, compare::CompareTarget as Left, compare::TargetUnion as To,
     range_request::SortOrder, range_request::SortTarget, request_op,

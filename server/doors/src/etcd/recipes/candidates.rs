@@ -6,7 +6,7 @@ use crate::ask::follow::Feed;
 use crate::ask::pages::PagedRead;
 use crate::etcd::convert::session;
 use bytes::{BufMut, Bytes, BytesMut};
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, WatchSpec, WriteRequest};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, WatchSpec, WriteRequest};
 use oarlock_types::command::{
     CommandReply, Compare, CompareOp, CompareTarget, KeyRange, KeyValue, KvOp, KvOpReply, KvPut, KvTxn,
     QueryReply, RangeQuery, RangeReply, ReplyBody, TxnReply,

@@ -19,7 +19,7 @@ use super::recipe;
 use bytes::Bytes;
 use oarlock_base::ledger::MemoryUse;
 use oarlock_base::net::remote;
-use oarlock_node::request::Refusal;
+use oarlock_node::core::request::Refusal;
 use oarlock_types::{Gate, Revision};
 use std::sync::Arc;
 use std::time::Duration;

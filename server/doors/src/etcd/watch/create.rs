@@ -3,7 +3,7 @@
 use super::super::convert::key_range;
 use super::super::errors;
 use bytes::Bytes;
-use oarlock_node::request::WatchSpec;
+use oarlock_node::core::request::WatchSpec;
 use oarlock_proto::etcd::etcdserverpb::WatchCreateRequest;
 use oarlock_proto::etcd::etcdserverpb::watch_create_request::FilterType;
 use oarlock_types::Revision;

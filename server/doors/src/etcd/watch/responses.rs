@@ -8,8 +8,8 @@ use super::registry::{NO_WATCH, NamedWatch, STREAM_PROGRESS, WatchEntry, WatchRe
 use crate::ask::outbox::{OpenRequestKind, Outbox, OutboxItem};
 use futures::Stream;
 use oarlock_base::net::remote;
-use oarlock_node::handle::Conn;
-use oarlock_node::request::{self, Refusal, WatchFrame};
+use oarlock_node::core::request::{self, Refusal, WatchFrame};
+use oarlock_node::shell::handle::Conn;
 use oarlock_proto::etcd::etcdserverpb::WatchResponse;
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::command::KeyValue;

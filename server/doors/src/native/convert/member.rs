@@ -4,7 +4,7 @@ use super::outcome::{Out, answer, unexpected};
 use super::{Form, invalid};
 use crate::native::errors;
 use oarlock_base::wall_clock::now_ms;
-use oarlock_node::request::{
+use oarlock_node::core::request::{
     AdminRequest, MemberReply, MemberStatus, PeerProgress, RaftRole, UpgradeBlocker, UpgradeStatus,
 };
 use oarlock_proto::v1;

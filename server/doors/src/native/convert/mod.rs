@@ -22,7 +22,7 @@ pub mod znode;
 #[cfg(test)]
 pub(super) mod tests;
 
-use oarlock_node::request::Refusal;
+use oarlock_node::core::request::Refusal;
 
 /// A converted request, or a refusal that says what is wrong with it.
 pub type Form<T> = Result<T, Refusal>;

@@ -6,7 +6,7 @@
 use super::{key, range, txn, watch};
 use crate::native::errors;
 use crate::native::subjects;
-use oarlock_node::request::MemberReply;
+use oarlock_node::core::request::MemberReply;
 use oarlock_proto::v1;
 use oarlock_types::CommandReply;
 use oarlock_types::command::{CommandResult, KeyHistoryPosition, KvOpReply, QueryReply, ReplyBody, TxnReply};

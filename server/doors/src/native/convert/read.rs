@@ -1,7 +1,7 @@
 //! Conversion of read requests and their consistency.
 
 use super::{Form, key, known, txn};
-use oarlock_node::request::{Consistency, MemberRequest};
+use oarlock_node::core::request::{Consistency, MemberRequest};
 use oarlock_proto::v1;
 use oarlock_types::Query;
 use oarlock_types::command::{KeyHistoryPosition, KeyHistoryQuery, OutcomeKey};

@@ -3,7 +3,7 @@
 use super::outcome::{Out, answer, unexpected, written_header};
 use super::{Form, invalid};
 use crate::native::{errors, subjects};
-use oarlock_node::request::MemberReply;
+use oarlock_node::core::request::MemberReply;
 use oarlock_proto::v1;
 use oarlock_types::command::{OpenSession, QueryReply, ReplyBody, SessionInfo};
 use oarlock_types::limits::{SESSION_TIMEOUT_MS_MAX, SESSION_TIMEOUT_MS_MIN};

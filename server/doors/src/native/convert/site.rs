@@ -1,8 +1,8 @@
 //! Conversion of the sites' status and of failover orders.
 
 use super::member;
-use oarlock_node::request::MemberStatus;
-use oarlock_node::sites::{FailoverOrder, FailoverRequest, SiteProgress, SiteStatus, WriteCoverage};
+use oarlock_node::core::request::MemberStatus;
+use oarlock_node::core::sites::{FailoverOrder, FailoverRequest, SiteProgress, SiteStatus, WriteCoverage};
 use oarlock_proto::v1::{self, wait_until_covered_response};
 use oarlock_types::MemberId;
 use oarlock_types::site::{SiteRecord, Timeline, TimelineBreak};

@@ -2,7 +2,7 @@
 
 use super::{Form, invalid, key};
 use crate::native::{locks, subjects};
-use oarlock_node::request::{EventFilter, WatchFrame, WatchSpec};
+use oarlock_node::core::request::{EventFilter, WatchFrame, WatchSpec};
 use oarlock_proto::v1;
 use oarlock_types::command::{KeyRange, KeyValue};
 use oarlock_types::event::{Keyspace, UserName};
@@ -60,7 +60,7 @@ fn named_spec(keyspace: Keyspace, name: bytes::Bytes, request: v1::WatchCreate) 
 pub fn frame(
     watch_id: u64,
     frame: WatchFrame,
-    refused: impl FnOnce(oarlock_node::request::Refusal) -> v1::Error,
+    refused: impl FnOnce(oarlock_node::core::request::Refusal) -> v1::Error,
 ) -> v1::WatchFrame {
     let kind = match frame {
         WatchFrame::Created { next, .. } => Kind::Created(Created { next_revision: next.get() }),

@@ -1,7 +1,7 @@
 //! Conversion of writes: the options that every write can have, and single puts, deletes and transactions.
 
 use super::{Form, invalid, key, txn};
-use oarlock_node::request::{MemberRequest, WriteRequest};
+use oarlock_node::core::request::{MemberRequest, WriteRequest};
 use oarlock_proto::v1;
 use oarlock_types::command::{IdempotencyKey, KvOp, KvPut, KvTxn};
 use oarlock_types::limits::IDEMPOTENCY_KEY_BYTES_MAX;

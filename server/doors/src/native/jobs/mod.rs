@@ -12,7 +12,7 @@ use super::door::{NativeDoor, signed};
 use super::errors;
 use bytes::Bytes;
 use oarlock_base::wall_clock::now_ms;
-use oarlock_node::request::{Consistency, WriteRequest};
+use oarlock_node::core::request::{Consistency, WriteRequest};
 use oarlock_proto::records::jobs::{JobRecord, JobState, KEEP_DEFAULT, RUNS_PREFIX};
 use oarlock_proto::v1::begin_job_response::Decision;
 use oarlock_proto::v1::end_job_request::Result as RunResult;

@@ -6,7 +6,7 @@ use crate::native::composed::{delete, if_unchanged, no_options, put, to_json, un
 use crate::native::convert::outcome::Out;
 use crate::native::door::NativeDoor;
 use bytes::Bytes;
-use oarlock_node::request::Consistency;
+use oarlock_node::core::request::Consistency;
 use oarlock_proto::records::jobs::{
     JOBS_PREFIX, JobEvent, JobRecord, JobState, JobStatus, RUNS_PREFIX, UnfinishedRun,
 };

@@ -6,7 +6,7 @@ use crate::native::door::{NativeDoor, signed};
 use crate::native::errors;
 use crate::native::following::{FollowedState, MESSAGE_BYTES_MAX};
 use bytes::Bytes;
-use oarlock_node::request::{Consistency, EventFilter, MemberRequest, Refusal, WatchSpec};
+use oarlock_node::core::request::{Consistency, EventFilter, MemberRequest, Refusal, WatchSpec};
 use oarlock_proto::v1::{self, claim_state::Loss, claim_state::State};
 use oarlock_types::command::{KeyRange, QueryReply};
 use oarlock_types::event::Keyspace;

@@ -6,7 +6,7 @@ use crate::native::door::{NativeDoor, signed};
 use crate::native::errors;
 use crate::native::following::{self, FollowedState, StateStream};
 use bytes::Bytes;
-use oarlock_node::request::{Consistency, EventFilter, Refusal, WatchSpec};
+use oarlock_node::core::request::{Consistency, EventFilter, Refusal, WatchSpec};
 use oarlock_proto::v1::{self, leaders_server::Leaders, object_refusal::Reason};
 use oarlock_types::command::{KeyRange, QueryReply};
 use oarlock_types::event::Keyspace;

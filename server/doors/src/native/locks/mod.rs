@@ -15,7 +15,7 @@ use super::errors::status;
 use super::following::{self, StateStream};
 use super::session::{check_owner, session_with_secret};
 use follow::SessionClaims;
-use oarlock_node::request::{MemberRequest, WriteRequest};
+use oarlock_node::core::request::{MemberRequest, WriteRequest};
 use oarlock_proto::v1::{self, locks_server::Locks};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};

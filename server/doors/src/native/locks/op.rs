@@ -1,7 +1,7 @@
 //! Conversion of requests about locks, semaphores and elections, which the native API calls objects.
 
 use crate::native::convert::{Form, invalid, key, known, read, session, write};
-use oarlock_node::request::{MemberRequest, WriteRequest};
+use oarlock_node::core::request::{MemberRequest, WriteRequest};
 use oarlock_proto::v1;
 use oarlock_types::lock::{Acquire, LockClaim, LockHold, LockKind, LockMode, LockOp, LockQuery, LockSpec};
 use oarlock_types::{Command, Query, Revision, SessionId};

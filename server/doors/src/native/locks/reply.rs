@@ -4,7 +4,7 @@ use crate::native::convert::outcome::{Out, answer, other_write, unexpected, writ
 use crate::native::convert::watch;
 use crate::native::errors;
 use bytes::Bytes;
-use oarlock_node::request::MemberReply;
+use oarlock_node::core::request::MemberReply;
 use oarlock_proto::v1;
 use oarlock_types::command::{QueryReply, ReplyBody};
 use oarlock_types::event::Event;

@@ -4,7 +4,7 @@ use super::{op, reply};
 use crate::native::convert::tests::{each, message};
 use crate::native::convert::{outcome, watch};
 use bytes::Bytes;
-use oarlock_node::request::{EventFilter, MemberReply, MemberRequest, WatchFrame};
+use oarlock_node::core::request::{EventFilter, MemberReply, MemberRequest, WatchFrame};
 use oarlock_proto::v1;
 use oarlock_types::command::{QueryReply, ReplyBody};
 use oarlock_types::event::{EventUsers, Keyspace};

@@ -6,7 +6,7 @@ use crate::native::convert::outcome::Out;
 use crate::native::door::{NativeDoor, signed};
 use crate::native::errors;
 use bytes::Bytes;
-use oarlock_node::request::{Consistency, MemberRequest, WatchSpec};
+use oarlock_node::core::request::{Consistency, MemberRequest, WatchSpec};
 use oarlock_proto::v1::{self, departures_server::Departures, pool_refusal::Reason};
 use oarlock_types::command::{KeyRange, QueryReply};
 use oarlock_types::event::Keyspace;

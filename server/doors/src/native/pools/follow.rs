@@ -5,7 +5,7 @@ use crate::ask::follow::Feed;
 use crate::native::door::{NativeDoor, signed};
 use crate::native::following::{FollowedState, read_session};
 use bytes::Bytes;
-use oarlock_node::request::{EventFilter, Refusal, WatchSpec};
+use oarlock_node::core::request::{EventFilter, Refusal, WatchSpec};
 use oarlock_proto::v1::{self, pool_event::Loss, pool_refusal::Reason, shard_state::State};
 use oarlock_types::command::KeyRange;
 use oarlock_types::event::Keyspace;

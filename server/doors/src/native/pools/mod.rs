@@ -21,7 +21,7 @@ use super::errors::{self, status};
 use super::following::{self, StateStream};
 use bytes::Bytes;
 use follow::MemberShards;
-use oarlock_node::request::{MemberRequest, WriteRequest};
+use oarlock_node::core::request::{MemberRequest, WriteRequest};
 use oarlock_proto::v1::{self, pools_server::Pools};
 use oarlock_state::pool::placement::{explain, plan, simulate};
 use oarlock_types::Rejection;

@@ -2,7 +2,7 @@
 
 use crate::native::convert::{Form, invalid, key, known, read, session, write};
 use bytes::Bytes;
-use oarlock_node::request::{MemberRequest, WriteRequest};
+use oarlock_node::core::request::{MemberRequest, WriteRequest};
 use oarlock_proto::v1;
 use oarlock_state::pool::placement::WhatIf;
 use oarlock_types::pool::{

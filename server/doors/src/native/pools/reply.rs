@@ -3,7 +3,7 @@
 use crate::native::convert::outcome::{Out, answer, other_write, unexpected, written_header};
 use crate::native::errors;
 use bytes::Bytes;
-use oarlock_node::request::MemberReply;
+use oarlock_node::core::request::MemberReply;
 use oarlock_proto::v1;
 use oarlock_types::command::{QueryReply, ReplyBody};
 use oarlock_types::pool::{

@@ -10,7 +10,7 @@ use crate::native::door::NativeDoor;
 use crate::native::errors::status;
 use bytes::Bytes;
 use futures::Stream;
-use oarlock_node::request::{EventFilter, MemberRequest, WatchSpec};
+use oarlock_node::core::request::{EventFilter, MemberRequest, WatchSpec};
 use oarlock_proto::v1;
 use oarlock_types::Revision;
 use oarlock_types::command::KeyRange;

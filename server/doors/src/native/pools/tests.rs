@@ -4,7 +4,7 @@ use super::{event, op, reply};
 use crate::native::convert::tests::message;
 use crate::native::convert::watch;
 use bytes::Bytes;
-use oarlock_node::request::{EventFilter, MemberReply, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{EventFilter, MemberReply, MemberRequest, WriteRequest};
 use oarlock_proto::v1::{self, pool_op::Op};
 use oarlock_types::command::{QueryReply, ReplyBody};
 use oarlock_types::pool::{

@@ -7,7 +7,7 @@ use crate::native::convert::outcome::Out;
 use crate::native::convert::session;
 use crate::native::door::NativeDoor;
 use bytes::Bytes;
-use oarlock_node::request::{Consistency, WriteRequest};
+use oarlock_node::core::request::{Consistency, WriteRequest};
 use oarlock_proto::v1;
 use oarlock_types::SessionId;
 use oarlock_types::auth::Right;

@@ -7,7 +7,7 @@ use crate::native::convert::{key, txn};
 use crate::native::door::NativeDoor;
 use crate::native::ops::within;
 use oarlock_base::wall_clock::now_ms;
-use oarlock_node::request::Consistency;
+use oarlock_node::core::request::Consistency;
 use oarlock_proto::v1::finish_item_request::{Fail, How};
 use oarlock_proto::v1::{self, guard::Scope};
 use oarlock_types::command::{KvOp, KvOpReply};

@@ -16,7 +16,7 @@ use super::ops::within;
 use bytes::Bytes;
 use keys::{QueueKeys, QueuePart};
 use oarlock_base::wall_clock::now_ms;
-use oarlock_node::request::Consistency;
+use oarlock_node::core::request::Consistency;
 use oarlock_proto::v1::{self, queues_server::Queues};
 use oarlock_types::auth::Right;
 use oarlock_types::command::{KvOpReply, QueryReply};

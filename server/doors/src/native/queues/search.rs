@@ -5,7 +5,7 @@ use crate::native::convert::outcome::Out;
 use crate::native::door::NativeDoor;
 use bytes::Bytes;
 use oarlock_base::wall_clock::now_ms;
-use oarlock_node::request::Consistency;
+use oarlock_node::core::request::Consistency;
 use oarlock_types::Revision;
 use oarlock_types::command::{KeyValue, RangeQuery, RangeReply};
 

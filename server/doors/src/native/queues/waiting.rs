@@ -12,7 +12,7 @@ use crate::native::convert::outcome::Out;
 use crate::native::door::NativeDoor;
 use bytes::Bytes;
 use oarlock_base::wall_clock::now_ms;
-use oarlock_node::request::{Consistency, WatchSpec};
+use oarlock_node::core::request::{Consistency, WatchSpec};
 use oarlock_proto::v1;
 use oarlock_types::auth::Right;
 use oarlock_types::command::RangeQuery;

@@ -12,7 +12,7 @@ use super::door::{NativeDoor, signed};
 use super::errors;
 use super::following::read_session;
 use bytes::Bytes;
-use oarlock_node::request::{Consistency, WatchSpec, WriteRequest};
+use oarlock_node::core::request::{Consistency, WatchSpec, WriteRequest};
 use oarlock_proto::registry::{self, Instance};
 use oarlock_proto::v1::register_response::Status as RegistrationStatus;
 use oarlock_proto::v1::{self, registry_server::Registry};

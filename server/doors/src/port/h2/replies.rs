@@ -4,8 +4,8 @@
 
 use futures::task::AtomicWaker;
 use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse, SMALL_RESPONSE_BYTES};
-use oarlock_node::handle::ReplySink;
-use oarlock_node::request::{self, WatchFrame, reply_bytes};
+use oarlock_node::core::request::{self, WatchFrame, reply_bytes};
+use oarlock_node::shell::handle::ReplySink;
 use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard};
 use std::task::Context;

@@ -8,7 +8,7 @@ use foldhash::fast::RandomState;
 use futures::FutureExt;
 use http::{Request, header};
 use oarlock_base::observe::calls::{Calls, Method, RunningCall};
-use oarlock_node::request;
+use oarlock_node::core::request;
 use std::collections::HashMap;
 use std::marker::PhantomData;
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 use super::tree::{ModelZnode, TreeHistory, ZnodeVersion};
 use crate::checks::{Checked, Violation};
 use bytes::Bytes;
-use oarlock_node::request::{ZnodeChange, ZnodeEvent, ZnodePart, ZnodeRead, ZnodeWatch};
+use oarlock_node::core::request::{ZnodeChange, ZnodeEvent, ZnodePart, ZnodeRead, ZnodeWatch};
 use oarlock_types::tree::path;
 use std::collections::{BTreeMap, BTreeSet};
 

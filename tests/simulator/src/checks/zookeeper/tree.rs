@@ -1,7 +1,7 @@
 //! The znodes at every revision, built from the events of the committed log. The model counts versions by itself.
 
 use bytes::Bytes;
-use oarlock_node::request::ZnodeChange;
+use oarlock_node::core::request::ZnodeChange;
 use oarlock_types::event::{Event, EventKind, Keyspace};
 use oarlock_types::tree::{ZnodeStat, path};
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,7 +5,7 @@ use super::{keys, objects, pools, quotas, sites, tree, users, zookeeper};
 use crate::kept::log::{Recorder, Story};
 use crate::sim::chance::Chance;
 use bytes::Bytes;
-use oarlock_node::consensus::conf;
+use oarlock_node::core::consensus::conf;
 use oarlock_state::Machine;
 use oarlock_types::command::{
     Alarm, AlarmKind, ClusterMember, Guard, IdempotencyKey, InvitationEffect, InvitationOp, MembershipChange,

@@ -1,7 +1,7 @@
 //! Operations on sites.
 
 use super::state_view::StateView;
-use oarlock_node::consensus::conf;
+use oarlock_node::core::consensus::conf;
 use oarlock_types::command::QueryReply;
 use oarlock_types::site::{SiteId, SiteOp, Timeline};
 use oarlock_types::{Gate, MemberId, Query};

@@ -1,7 +1,7 @@
 //! Messages that arrive at a client. They are processed in order, and after the pause if the client is paused.
 
 use super::{ClientContext, ClientKind, SimulatedClient};
-use oarlock_node::request::{RequestResult as Answered, WatchFrame};
+use oarlock_node::core::request::{RequestResult as Answered, WatchFrame};
 
 /// A message over a connection.
 pub(super) enum ServerMessage {

@@ -9,7 +9,7 @@ use crate::sim::objects;
 use crate::sim::queue::{MS, Time};
 use crate::sim::workload::protected;
 use bytes::Bytes;
-use oarlock_node::request::{MemberReply, MemberRequest, WatchFrame, WriteRequest};
+use oarlock_node::core::request::{MemberReply, MemberRequest, WatchFrame, WriteRequest};
 use oarlock_types::command::{Guard, IdempotencyKey, ReplyBody};
 use oarlock_types::lock::{LockClaim, LockKind, LockMode, LockOp, LockRejection, LockReply};
 use oarlock_types::{Command, CommandReply, Rejection, RequestId, Revision};

@@ -2,7 +2,7 @@
 
 use super::{ClientContext, PendingRequest, RETAIN_MS, RequestPurpose, SimulatedClient};
 use crate::sim::workload;
-use oarlock_node::request::{Certainty, MemberRequest, Refusal, RequestResult, WriteRequest};
+use oarlock_node::core::request::{Certainty, MemberRequest, Refusal, RequestResult, WriteRequest};
 use oarlock_proto::call_attempts::CallAttempts;
 use oarlock_types::command::IdempotencyKey;
 use oarlock_types::{Rejection, SessionId};

@@ -5,7 +5,7 @@ use crate::sim::client_context::ClientContext;
 use crate::sim::queue::{MS, Time};
 use crate::watch_record::WatchRecord;
 use bytes::Bytes;
-use oarlock_node::request::{MemberRequest, Refusal, WatchFrame, WatchSpec};
+use oarlock_node::core::request::{MemberRequest, Refusal, WatchFrame, WatchSpec};
 use oarlock_types::command::KeyRange;
 use oarlock_types::event::{Event, Keyspace};
 use oarlock_types::{Rejection, Revision};

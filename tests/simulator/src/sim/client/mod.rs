@@ -30,7 +30,7 @@ use super::workload;
 use crate::checks::session_not_early::Promise;
 use crate::history::{ClientOperation, SimulatedOutcome};
 use bytes::Bytes;
-use oarlock_node::request::{
+use oarlock_node::core::request::{
     Certainty, Consistency, MemberReply, MemberRequest, Refusal, RequestResult as Answered, WriteRequest,
 };
 use oarlock_proto::call_attempts::CallAttempts;

@@ -5,7 +5,7 @@ use super::{ClientContext, ClientKind, RequestPurpose, SimulatedClient};
 use crate::history::{SimulatedOutcome, put, value_of};
 use crate::sim::queue::{MS, Time};
 use bytes::Bytes;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
 use oarlock_types::command::{Guard, QueryReply, TokenScope};
 use oarlock_types::pool::{
     PoolJoin, PoolOp, PoolQuery, PoolRejection, PoolReply, PoolState, ShardInfo, ShardPrimary, ShardToken,

@@ -5,7 +5,7 @@
 use super::pool_member::POOL;
 use super::{ClientContext, RETAIN_MS, RequestPurpose, SimulatedClient};
 use crate::sim::chance::Chance;
-use oarlock_node::request::{MemberRequest, WriteRequest};
+use oarlock_node::core::request::{MemberRequest, WriteRequest};
 use oarlock_state::pool::placement::plan;
 use oarlock_types::Command;
 use oarlock_types::command::IdempotencyKey;

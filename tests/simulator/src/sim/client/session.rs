@@ -2,7 +2,7 @@
 
 use super::{ClientContext, RETAIN_MS, RequestPurpose, SimulatedClient};
 use crate::sim::queue::{MS, Time};
-use oarlock_node::request::{MemberRequest, WriteRequest};
+use oarlock_node::core::request::{MemberRequest, WriteRequest};
 use oarlock_types::command::{IdempotencyKey, OpenSession, ReplyBody};
 use oarlock_types::{Command, CommandReply, RequestId, SessionId};
 use std::collections::BTreeSet;

@@ -8,7 +8,7 @@ use crate::sim::faults::RunSettings;
 use crate::sim::network::PacketEndpoint;
 use crate::sim::queue::{MS, SECOND, Time};
 use crate::sim::world::SimEvent;
-use oarlock_node::handle::MemberFreshness::{self, Current, Leaderless, SiteCutOff};
+use oarlock_node::shell::handle::MemberFreshness::{self, Current, Leaderless, SiteCutOff};
 
 /// Duration of a fault that stops the whole cluster.
 const OUTAGE: Time = 4 * SECOND;

@@ -23,7 +23,7 @@ use crate::checks::{Checked, Violation, clients_kept};
 use bytes::Bytes;
 use client::AttachedClient;
 use faults::{FaultPlan, LastingFault};
-use oarlock_node::handle::MemberFreshness;
+use oarlock_node::shell::handle::MemberFreshness;
 use oarlock_types::event::Keyspace;
 use operator::OperatorAction;
 

@@ -5,7 +5,7 @@ use crate::history::{put, value_of};
 use crate::sim::queue::SECOND;
 use crate::sim::scenarios::scenario_world::newest_leader;
 use bytes::Bytes;
-use oarlock_node::request::{AdminRequest, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{AdminRequest, MemberRequest, WriteRequest};
 use oarlock_types::command::{KeyRange, KvOp, KvTxn};
 use oarlock_types::lock::{LockClaim, LockEvent, LockHold, LockOp};
 use oarlock_types::tree::TreeOp;

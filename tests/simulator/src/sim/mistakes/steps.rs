@@ -8,7 +8,7 @@ use crate::sim::network::PartitionShape;
 use crate::sim::node::{Node, peer_url};
 use crate::sim::queue::{MS, SECOND, Time};
 use crate::sim::world::SimEvent;
-use oarlock_node::peer_memory::{OverruleOrder, Ruling, address_hash};
+use oarlock_node::core::peer_memory::{OverruleOrder, Ruling, address_hash};
 
 /// Peer URL that the state has for no member.
 const OTHER_ADDRESS: &str = "sim://elsewhere";

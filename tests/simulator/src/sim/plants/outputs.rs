@@ -5,8 +5,8 @@ use super::PlantedBug;
 use super::list::found_by_seeds;
 use crate::sim::node::ApplyNote;
 use crate::sim::observed_log::LogNote;
-use oarlock_node::io::CoreOutput;
-use oarlock_node::request::{MemberReply, WatchFrame};
+use oarlock_node::core::io::CoreOutput;
+use oarlock_node::core::request::{MemberReply, WatchFrame};
 use oarlock_state::planted;
 
 /// List of the bugs.

@@ -5,8 +5,8 @@ use super::{ALONE, Scenario, ScenarioSetup, long_log, short_log};
 use crate::history::{SimulatedOutcome, put};
 use crate::sim::accidents::{RIGHT_VALUE, WRONG_VALUE};
 use crate::sim::world::World;
-use oarlock_node::io::CoreInput;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
+use oarlock_node::core::io::CoreInput;
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
 use oarlock_types::command::QueryReply;
 use oarlock_types::{Command, MemberId, ReleaseLevel};
 

@@ -5,8 +5,8 @@ use super::scenario_world::{ScenarioStepResult, ScenarioWorld, newest_leader};
 use super::{ALONE, Scenario, ScenarioSetup, long_log};
 use crate::history::{SimulatedOutcome, put};
 use crate::sim::queue::MS;
-use oarlock_node::io::CoreInput;
-use oarlock_node::request::{MemberReply, MemberRequest};
+use oarlock_node::core::io::CoreInput;
+use oarlock_node::core::request::{MemberReply, MemberRequest};
 use oarlock_types::{Command, SessionId};
 
 const SOURCE: &str = "Oarlock's own design";

@@ -4,7 +4,7 @@ use super::scenario_world::{ScenarioStepResult, ScenarioWorld, newest_leader};
 use super::{ALONE, LOADED, Scenario, ScenarioSetup, short_log};
 use crate::history::{SimulatedOutcome, put};
 use crate::sim::disk::DiskFault;
-use oarlock_node::request::{Consistency, MemberReply};
+use oarlock_node::core::request::{Consistency, MemberReply};
 use oarlock_types::Command;
 
 /// Scenarios of this file.

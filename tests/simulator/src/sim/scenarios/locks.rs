@@ -7,7 +7,7 @@ use crate::history::{SimulatedOutcome, put};
 use crate::sim::workload;
 use crate::sim::world::World;
 use bytes::Bytes;
-use oarlock_node::request::{MemberRequest, WriteRequest};
+use oarlock_node::core::request::{MemberRequest, WriteRequest};
 use oarlock_types::command::{Guard, ReplyBody, TokenScope};
 use oarlock_types::lock::{Acquire, LockClaim, LockHold, LockKind, LockMode, LockOp, LockReply, LockSpec};
 use oarlock_types::{Command, Rejection, RequestId, Revision, SessionId};

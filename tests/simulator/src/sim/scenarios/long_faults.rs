@@ -10,7 +10,7 @@ use crate::sim::network::PacketEndpoint;
 use crate::sim::queue::MS;
 use crate::sim::run::SKEW_PPM;
 use crate::sim::world::World;
-use oarlock_node::request::{AdminRequest, Consistency, MemberReply, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{AdminRequest, Consistency, MemberReply, MemberRequest, WriteRequest};
 use oarlock_types::command::{IdempotencyKey, QueryReply};
 use oarlock_types::{Caller, Command, CommandResult, MemberId, Proposal, Rejection, ReleaseLevel};
 

@@ -5,8 +5,8 @@ use super::{ALONE, LOADED, Scenario, ScenarioSetup};
 use crate::history::SimulatedOutcome;
 use crate::sim::network::PacketEndpoint;
 use crate::sim::world::World;
-use oarlock_node::request::Consistency::{Linearizable, Serializable};
-use oarlock_node::request::{AdminRequest, Consistency, MemberReply, MemberRequest};
+use oarlock_node::core::request::Consistency::{Linearizable, Serializable};
+use oarlock_node::core::request::{AdminRequest, Consistency, MemberReply, MemberRequest};
 use oarlock_types::command::{KeyRange, RangeQuery};
 use oarlock_types::{MemberId, Query};
 

@@ -12,7 +12,7 @@ use crate::sim::queue::{MS, SECOND, Time};
 use crate::sim::world::{SimEvent, World};
 use crate::watch_record::WatchRecord;
 use bytes::Bytes;
-use oarlock_node::request::{
+use oarlock_node::core::request::{
     AdminRequest, Consistency, MemberReply, MemberRequest, RequestResult as Answered, WatchFrame, WatchSpec,
     WriteRequest,
 };

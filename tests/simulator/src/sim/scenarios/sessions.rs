@@ -9,7 +9,7 @@ use crate::sim::network::PacketEndpoint;
 use crate::sim::workload;
 use crate::sim::world::World;
 use bytes::Bytes;
-use oarlock_node::request::{AdminRequest, Consistency, MemberReply, MemberRequest};
+use oarlock_node::core::request::{AdminRequest, Consistency, MemberReply, MemberRequest};
 use oarlock_types::command::{KeyRange, KvOp, KvPut, KvTxn, QueryReply, RangeQuery};
 use oarlock_types::{Command, MemberId, Query, Rejection, SessionId};
 

@@ -5,7 +5,7 @@ use super::scenario_world::{ScenarioEnd, ScenarioStepResult};
 use crate::kept::replica::ReplayedState;
 use crate::sim::node::member;
 use bytes::Bytes;
-use oarlock_node::consensus::conf;
+use oarlock_node::core::consensus::conf;
 use oarlock_state::{Machine, MemoryView, RecoveryPlan};
 use oarlock_types::command::QueryReply;
 use oarlock_types::{

@@ -7,8 +7,8 @@ use crate::checks::clients_kept;
 use crate::history::SimulatedOutcome;
 use crate::sim::network::PacketEndpoint;
 use crate::sim::queue::{MS, Time};
-use oarlock_node::handle::MemberFreshness;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest};
+use oarlock_node::shell::handle::MemberFreshness;
 use oarlock_types::ReleaseLevel;
 
 /// Scenarios of this file.

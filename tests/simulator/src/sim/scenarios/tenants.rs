@@ -5,7 +5,7 @@ use super::single_replica::{SingleReplica, proposal_of};
 use super::{ALONE, Scenario, ScenarioSetup};
 use crate::history::{SimulatedOutcome, delete, put, value_of};
 use bytes::Bytes;
-use oarlock_node::request::{Consistency, MemberReply};
+use oarlock_node::core::request::{Consistency, MemberReply};
 use oarlock_types::auth::{AuthOp, AuthSecret, Password, Permission, ROOT_USER, Right};
 use oarlock_types::command::{KeyRange, QueryReply};
 use oarlock_types::quota::{QuotaLimits, QuotaOp, QuotaQuery, QuotaScope};

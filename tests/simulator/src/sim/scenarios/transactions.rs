@@ -7,7 +7,7 @@ use crate::history::{SimulatedOutcome, number_in, put, value_of};
 use crate::sim::first_numbers::FirstNumbers;
 use crate::sim::workload;
 use bytes::Bytes;
-use oarlock_node::request::{AdminRequest, Consistency, MemberReply, MemberRequest, WriteRequest};
+use oarlock_node::core::request::{AdminRequest, Consistency, MemberReply, MemberRequest, WriteRequest};
 use oarlock_types::auth::{AuthOp, AuthQuery, AuthReply, Password, Permission, Right};
 use oarlock_types::command::{IdempotencyKey, KeyRange, KvOp, KvTxn, QueryReply, RangeQuery};
 use oarlock_types::{Command, MemberId, Query, Rejection, Revision};

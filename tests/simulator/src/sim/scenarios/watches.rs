@@ -6,7 +6,7 @@ use super::{ALONE, LOADED, Scenario, ScenarioSetup, short_log};
 use crate::history::{put, value_of};
 use crate::sim::world::World;
 use bytes::Bytes;
-use oarlock_node::request::{MemberRequest, WatchFrame};
+use oarlock_node::core::request::{MemberRequest, WatchFrame};
 use oarlock_types::Command;
 use oarlock_types::command::{KeyRange, KvOp, KvTxn};
 use oarlock_types::event::EventKind;

@@ -4,10 +4,10 @@ use super::{SITE_NAMES, SiteEvent, SiteRun};
 use crate::checks::{Checked, Violation};
 use crate::sim::queue::{MS, SECOND};
 use crate::sim::world::SimEvent;
-use oarlock_node::io::CoreInput;
-use oarlock_node::request::MemberRequest;
-use oarlock_node::sites::{FailoverOrder, FailoverPlan, FailoverRequest, Reaction, SiteReport};
-use oarlock_node::sites::{plan_failover, reaction, switchover_request};
+use oarlock_node::core::io::CoreInput;
+use oarlock_node::core::request::MemberRequest;
+use oarlock_node::core::sites::{FailoverOrder, FailoverPlan, FailoverRequest, Reaction, SiteReport};
+use oarlock_node::core::sites::{plan_failover, reaction, switchover_request};
 
 /// An operator's command `site failover`.
 #[derive(Clone, Copy, Debug)]

@@ -2,7 +2,7 @@
 //! failovers and returns at random moments.
 //!
 //! Members, disks, network and the faults of single members are those of the [`World`]. The decisions about sites are
-//! the server's own functions, in [`oarlock_node::sites`]. This module replaces only the server's runtime, which
+//! the server's own functions, in [`oarlock_node::core::sites`]. This module replaces only the server's runtime, which
 //! carries reports and orders between members.
 //!
 //! | file | holds |
@@ -38,8 +38,8 @@ use client::{ClientResults, SiteClient};
 use failover::FailoverCommand;
 use faults::SiteFault;
 use links::LinkFault;
-use oarlock_node::request::{MemberRequest, MemberStatus};
-use oarlock_node::sites::{FailoverOrder, SiteReport};
+use oarlock_node::core::request::{MemberRequest, MemberStatus};
+use oarlock_node::core::sites::{FailoverOrder, SiteReport};
 
 /// Faults of single members that runs with sites include. These runs have their own faults of links and clients, and
 /// lose no disk.

@@ -8,8 +8,8 @@ use crate::checks::sites::loss_is_stated;
 use crate::checks::{Checked, Violation};
 use crate::history::{SimulatedOutcome, number_in};
 use crate::sim::queue::{MS, SECOND, Time};
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus, RaftRole};
-use oarlock_node::sites::SiteReport;
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, MemberStatus, RaftRole};
+use oarlock_node::core::sites::SiteReport;
 use oarlock_types::Query;
 use oarlock_types::command::{KeyRange, QueryReply, RangeQuery};
 

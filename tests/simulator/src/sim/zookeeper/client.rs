@@ -12,7 +12,7 @@ use crate::sim::chance::Chance;
 use crate::sim::queue::{MS, SECOND, Time};
 use crate::sim::world::{SimEvent, World};
 use bytes::{Bytes, BytesMut};
-use oarlock_node::request::{ZnodePart, ZnodeRead};
+use oarlock_node::core::request::{ZnodePart, ZnodeRead};
 use std::collections::VecDeque;
 
 /// The znodes that all clients share. The first two are persistent.

@@ -2,7 +2,7 @@
 
 use crate::checks::zookeeper::tree::ModelZnode;
 use bytes::{BufMut, Bytes, BytesMut};
-use oarlock_node::request::{ZnodeChange, ZnodeEvent, ZnodePart, ZnodeRead, ZnodeWatch};
+use oarlock_node::core::request::{ZnodeChange, ZnodeEvent, ZnodePart, ZnodeRead, ZnodeWatch};
 use oarlock_types::tree::jute::{JuteReader, MalformedJute, put_bytes, put_length};
 use oarlock_types::tree::{ZnodeStat, acl};
 use oarlock_types::{Revision, SessionId};

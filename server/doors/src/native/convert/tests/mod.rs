@@ -6,7 +6,7 @@ mod reverse;
 
 use super::{key, member, outcome, range, read, session, txn, watch, write};
 use bytes::Bytes;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, Refusal, WatchFrame};
+use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, Refusal, WatchFrame};
 use oarlock_proto::v1;
 use oarlock_types::command::{Guard, KeyRange, KvOp, KvPut, QueryReply, RangeReply, ReplyBody, TokenScope};
 use oarlock_types::event::{EventUsers, Keyspace};

@@ -13,7 +13,7 @@ use crate::port::socket::PREFACE;
 use crate::port::unary::{CallStep, Unary, UnaryRequest};
 use bytes::Bytes;
 use futures::FutureExt;
-use oarlock_node::request::RequestResult;
+use oarlock_node::core::request::RequestResult;
 use std::future::poll_fn;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};

@@ -3,8 +3,8 @@
 mod heads;
 
 use super::*;
-use crate::consensus::RawEntry;
-use crate::log_format::encode_batch;
+use crate::core::consensus::RawEntry;
+use crate::core::log_format::encode_batch;
 use crate::storage::VisitRecord;
 use crate::storage::fault_disk::TestRandom;
 use crate::storage::memory::MemoryBase;
