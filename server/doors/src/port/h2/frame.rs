@@ -28,6 +28,9 @@ impl Limit {
     }
 }
 
+/// Limit on the bytes of a unary request besides its message. Further messages within it are ignored.
+const SURPLUS_BYTES_MAX: usize = 4_096;
+
 /// Body of a unary request, collected from the parts that arrive.
 pub(super) struct RequestBody {
     limit: Limit,
@@ -50,7 +53,7 @@ impl RequestBody {
     /// Adds a part.
     ///
     /// # Errors
-    /// Fails if the message is compressed or too long. This is known before the whole message has arrived.
+    /// Fails if the message is compressed or too long, which is known before all of it has arrived, or if much follows it.
     pub(super) fn push(&mut self, part: Bytes) -> Result<(), Status> {
         match &mut self.parts {
             FrameParts::One(one) if one.is_empty() => *one = part,
@@ -70,7 +73,13 @@ impl RequestBody {
             }
             FrameParts::Many(many) => many.put_slice(&part),
         }
-        length(self.seen(), self.limit).map(drop)
+
+        // The memory budget has granted only the announced length.
+        let announced_bytes = length(self.seen(), self.limit)?.unwrap_or(0);
+        if self.seen().len() > announced_bytes + SURPLUS_BYTES_MAX {
+            return Err(Status::invalid_argument("this call takes one request message, but more were sent"));
+        }
+        Ok(())
     }
 
     /// Length that the body will have, as far as that is known. At least the number of bytes that have arrived.
@@ -280,6 +289,15 @@ mod tests {
         }
         let wrong = decode::<PutRequest>(Bytes::from_static(&[0xff])).expect_err("no put");
         assert_eq!(wrong.code(), Code::Internal);
+    }
+
+    #[test]
+    fn a_body_that_never_ends_is_refused() {
+        let frame = encode(&put()).expect("short");
+        let mut body = RequestBody::new(Limit::of(1 << 20));
+        let refusal = (0..1_000).find_map(|_| body.push(frame.clone()).err()).expect("it is refused");
+        assert_eq!(refusal.code(), Code::InvalidArgument);
+        assert!(body.bytes() <= 2 * frame.len() + SURPLUS_BYTES_MAX);
     }
 
     #[test]
