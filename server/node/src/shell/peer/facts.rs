@@ -1,5 +1,5 @@
 //! Requests for the facts of a member, from which findings are made. They have a connection of their own, so that they
-//! neither wait behind entries nor need a member's core. The uses of login tokens travel in the same way.
+//! wait neither behind entries nor for a member's disk. The uses of login tokens travel in the same way.
 
 use super::frame::{FRAME_BYTES_MAX, FrameError, FrameReader, HANDSHAKE_BYTES_MAX, put_message};
 use super::handshake::{HandshakeError, HandshakeIdentity, send};

@@ -8,11 +8,12 @@ use oarlock_base::tasks::Tasks;
 use std::thread::JoinHandle;
 use tokio::runtime::Builder;
 
-/// Starts the thread, which runs until `tasks` have ended. Returns a clone of them that spawns on this thread.
+/// Starts the thread, which runs until `tasks` have ended, and adds it to `threads`. Returns a clone of `tasks` that
+/// spawns on it.
 ///
 /// # Errors
 /// The system cannot start a thread, or has no file descriptors left.
-pub(super) fn start(tasks: &Tasks) -> Result<(Tasks, JoinHandle<()>), MemberStartError> {
+pub(super) fn start(tasks: &Tasks, threads: &mut Vec<JoinHandle<()>>) -> Result<Tasks, MemberStartError> {
     let (to_caller, started) = crossbeam::channel::bounded(1);
     let all_tasks = tasks.clone();
     // The runtime is created on its thread, because it must not be dropped within another one.
@@ -31,5 +32,6 @@ pub(super) fn start(tasks: &Tasks) -> Result<(Tasks, JoinHandle<()>), MemberStar
     let runtime = started.recv().expect("the thread answers before it ends");
     let runtime =
         runtime.map_err(|source| MemberStartError::System { what: "cannot start a runtime", source })?;
-    Ok((tasks.on(runtime), thread))
+    threads.push(thread);
+    Ok(tasks.on(runtime))
 }

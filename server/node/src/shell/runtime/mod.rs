@@ -188,18 +188,20 @@ impl MemberRuntime {
             conflicts,
             logger.clone(),
         ));
-        let (core_tasks, core_thread) = match config.arrangement {
-            ThreadLayout::Compact => (tasks.clone(), None),
-            ThreadLayout::Spread => {
-                core_thread::start(&tasks).map(|(tasks, thread)| (tasks, Some(thread)))?
-            }
+
+        // All that can fail comes before the first task.
+        let (sync_thread, syncer) = sync_thread::start(handle.clone())?;
+        let (to_apply_thread, heavy) = apply_thread::start(handle.clone(), alarm.clone())?;
+        let mut threads = vec![syncer, heavy, spawn_thread("oarlock-store", move || worker.run())?];
+        let core_tasks = match config.arrangement {
+            ThreadLayout::Compact => tasks.clone(),
+            ThreadLayout::Spread => core_thread::start(&tasks, &mut threads)?,
         };
+
         let snapshots = stores.snapshots.clone();
         let transport = connect_members(config, local.clone(), &core_tasks, inbox.clone(), snapshots, logger);
         transport.set_members(&identity.members, &[]);
 
-        let (sync_thread, syncer) = sync_thread::start(handle.clone())?;
-        let (to_apply_thread, heavy) = apply_thread::start(handle.clone(), alarm.clone())?;
         let targets = OutputTargets {
             transport: transport.clone(),
             background: background.clone(),
@@ -213,8 +215,6 @@ impl MemberRuntime {
         };
         let tick = Duration::from_millis(config.timing.heartbeat_ms);
         let core_loop = CoreLoop::new(core, handle.clone(), targets, tick, logger.clone());
-        let mut threads = vec![syncer, heavy, spawn_thread("oarlock-store", move || worker.run())?];
-        threads.extend(core_thread);
         let (end, ended) = oneshot::channel();
         core_task::spawn(core_loop, handle.clone(), &core_tasks, end);
 
