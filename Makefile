@@ -477,8 +477,8 @@ controls: setup-tests #t etcd, ZooKeeper and Oarlock's etcd API under the same f
 	  $(BIN)/oarlock-jepsen tour --server $$1 --api $$2 --total $(or $(MINUTES),10)m --nemesis swarm --store $(STORE) || worst=$$?; \
 	done; exit $$worst
 
-bench: build #m first figures: Oarlock by itself on the work of `make measure WHAT=compare`, in 2 minutes
-	@cat "$$(./bench/compare $(BIN) --quick --servers oarlock)"
+bench: build #m first figures of Oarlock by itself, and which --runtime is faster on this machine, in 4 minutes
+	@cat "$$(./bench/compare $(BIN) --quick --both-runtimes --servers oarlock)"
 
 # Each measurement is a script of that name in `bench`, which gets the programs of `make fast`, unless a branch below names it.
 MEASUREMENTS := aging archive clients compare console-scale durable fleet go-client java-client lists micro outages scale sites tail typescript-client

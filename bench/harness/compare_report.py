@@ -48,6 +48,8 @@ def text(figures, about, drawn):
     parts += matrix_parts(figures)
     parts += [kills_part(figures), memory_part(figures, settings)]
     parts += ["" if is_alone else wins_part(figures), pictures_part(drawn)]
+    if "other_runtime" in settings:
+        parts.append(ratios.runtime_advice(figures, settings["other_runtime"]))
     return "\n\n".join(part for part in parts if part) + "\n"
 
 

@@ -71,14 +71,13 @@ class MatrixRun:
         certificates = self.make_certificates(clusters.base) if group.is_secure else ""
         flags = ["--client-cert-auth=false"] if group.is_secure else []
         own_flags = [*flags, ZOOKEEPER_LISTEN] if group.peer == "zookeeper" else flags
-        other_runtime = "spread" if len(os.sched_getaffinity(0)) <= 2 else "compact"
 
         running = {}
         for name, kind, its_flags, binaries in [
             (OTHER_BUILD, "oarlock", own_flags, self.other_binaries),
             ("oarlock", "oarlock", own_flags, self.binaries),
             (group.peer, group.peer, flags, self.binaries),
-            (OTHER_RUNTIME, "oarlock", [*own_flags, f"--runtime={other_runtime}"], self.binaries),
+            (OTHER_RUNTIME, "oarlock", [*own_flags, f"--runtime={other_runtime()}"], self.binaries),
         ]:
             if binaries and name in self.servers:
                 os.environ["OARLOCKD"] = str(binaries / "oarlockd")
@@ -124,6 +123,11 @@ class MatrixRun:
         else:
             report = bench.run(target, [*cell.arguments(seconds, self.warm_up, round_number), "--api", group.peer])
         return report | {"server_cpu_ms_afterwards": 1000 * wait_until_quiet(target)}
+
+
+def other_runtime() -> str:
+    """Returns the arrangement of threads that is not the default on this machine."""
+    return "spread" if len(os.sched_getaffinity(0)) <= 2 else "compact"
 
 
 def ask_leader_first(cluster: Cluster) -> None:

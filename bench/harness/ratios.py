@@ -8,8 +8,12 @@ from dataclasses import dataclass
 from statistics import geometric_mean
 from xml.sax.saxutils import escape
 
-from .cells import GROUPS, Cell, CellGroup
+from .cells import ALL, GROUPS, Cell, CellGroup
 from .figures import CPU, P99, RATE, Figures
+from .matrix import OTHER_RUNTIME
+
+# Factor within which two means may differ by chance.
+NOISE = 1.05
 
 # The chart's layout, in pixels.
 ROW_HEIGHT = 20
@@ -50,6 +54,30 @@ def summary(ratios: list[CellRatios]) -> str:
     return (
         f"{mean:.2f} times the peer's rate (geometric mean of {len(ratios)} cells);"
         f" {worst.rate:.2f} in the worst cell, `{worst.cell.name}`"
+    )
+
+
+def runtime_advice(figures: Figures, other_runtime: str) -> str:
+    """Returns a section that says which arrangement of threads was faster; nothing if only one was measured."""
+    gains = []
+    for cell in ALL:
+        default = figures.get(cell.name, "oarlock", RATE)
+        other = figures.get(cell.name, OTHER_RUNTIME, RATE)
+        if default and other and default.value and other.value:
+            gains.append(other.value / default.value)
+    if not gains:
+        return ""
+
+    mean = geometric_mean(gains)
+    if mean > NOISE:
+        advice = f"So `--runtime {other_runtime}` is faster on this machine."
+    elif mean < 1 / NOISE:
+        advice = "So the default is faster on this machine."
+    else:
+        advice = "So both are about equally fast on this machine."
+    return (
+        f"## Which arrangement of threads\n\n`--runtime {other_runtime}` reached {mean:.2f} times the rate of the default"
+        f" (geometric mean of {len(gains)} cells). {advice} Three members and their clients shared its cores."
     )
 
 

@@ -1,4 +1,4 @@
-"""Tests of the pages of bench/scale, bench/tail and bench/clients."""
+"""Tests of the pages of bench/compare, bench/scale, bench/tail and bench/clients."""
 
 import os
 import sys
@@ -14,6 +14,7 @@ from harness import (
     deeds,
     dns,
     polls,
+    ratios,
     scale_report,
     scenes,
     tail_report,
@@ -49,6 +50,17 @@ class OfClients(unittest.TestCase):
         cluster = SimpleNamespace(pids=lambda: str(os.getpid()), endpoints=lambda: "-c")
         script = "import os; print(flush=True); os.write(2, b'first\\nrefused'); os._exit(1)"
         self.assertEqual(client_libraries.run(sys.executable, cluster, [script]), {"failed": "refused"})
+
+
+class OfCompare(unittest.TestCase):
+    def test_the_faster_arrangement_of_threads_is_named(self):
+        for rate, advice in [(100.0, "`--runtime compact` is faster"), (51.0, "equally fast"), (25.0, "the default is faster")]:
+            runs = [run("put/64", "oarlock"), run("put/64", "other-runtime"), run("get/64", "oarlock")]
+            runs[1]["report"]["per_second"] = rate
+            section = ratios.runtime_advice(Figures(runs), "compact")
+            self.assertIn(f"{rate / 50:.2f} times", section)
+            self.assertIn(advice, section)
+        self.assertEqual(ratios.runtime_advice(Figures([run("put/64", "oarlock")]), "compact"), "")
 
 
 class OfScale(unittest.TestCase):
