@@ -14,6 +14,10 @@ use oarlock_types::limits::ELAPSED_PER_ENTRY_MAX;
 use oarlock_types::lock::{LockClaim, LockEvent, LockLoss};
 use std::ops::ControlFlow;
 
+/// Number of a session's claims from which their records are read ahead. For fewer, the buffers would take more memory
+/// than the weight of the session's end allows.
+const READ_AHEAD_CLAIMS_MIN: usize = 2_048;
+
 /// Removes a claim from its queue, and from all other queues in which it waits under the same ticket.
 pub(super) fn leave_queues(
     overlay: &mut EntryOverlay<'_>,
@@ -45,7 +49,9 @@ pub(crate) fn end_session(overlay: &mut EntryOverlay<'_>, session: SessionId, na
         }
         // A session may wait for few locks with very many claims.
         claims += positions.len();
-        overlay.expect_lookups(claims);
+        if claims >= READ_AHEAD_CLAIMS_MIN {
+            overlay.begin_read_ahead();
+        }
 
         // Reading ahead needs the order of the stored records. The events have the order of the session's requests.
         positions.sort_by_cached_key(|(_, position)| store::claim_key(name, *position));

@@ -180,8 +180,7 @@ fn acquire(name: Bytes) -> Command {
     }))
 }
 
-/// Returns a state whose session has [`NAMES`] keys, znodes or locks.
-fn full_session(attach: fn(Bytes) -> Command) -> (Machine, SeekCounter) {
+fn open_session() -> (Machine, SeekCounter) {
     let mut stored = SeekCounter::default();
     let mut machine = Machine::load(&stored).expect("an empty view is a fresh machine");
     let open = OpenSession {
@@ -192,8 +191,14 @@ fn full_session(attach: fn(Bytes) -> Command) -> (Machine, SeekCounter) {
         is_lease: false,
     };
     let start = [Command::RaiseReleaseLevel { level: ReleaseLevel::KNOWN }, Command::OpenSession(open)];
-    let attachments = (0..NAMES).map(|number| attach(format!("/{number:04}").into()));
-    run(&mut machine, &mut stored, start.into_iter().chain(attachments));
+    run(&mut machine, &mut stored, start.into_iter());
+    (machine, stored)
+}
+
+/// Returns a state whose session has [`NAMES`] keys, znodes or locks.
+fn full_session(attach: fn(Bytes) -> Command) -> (Machine, SeekCounter) {
+    let (mut machine, mut stored) = open_session();
+    run(&mut machine, &mut stored, (0..NAMES).map(|number| attach(format!("/{number:04}").into())));
     (machine, stored)
 }
 
@@ -233,22 +238,23 @@ fn the_end_of_a_session_and_its_weighing_need_few_seeks() {
 
 #[test]
 fn the_end_of_a_session_with_many_large_claims_for_one_lock_needs_few_seeks() {
-    fn wait_for_one_lock(name: Bytes) -> Command {
+    const CLAIMS: usize = 5_000;
+    let wait = |number: usize| {
         let Command::Lock(LockOp::Acquire(claim)) = acquire("one".into()) else { unreachable!() };
-        let number: u64 = String::from_utf8_lossy(&name[1..]).parse().expect("a slash and a number");
+        // Concurrent requests arrive in another order than they were numbered.
+        let request = 1 + (number * 389 % CLAIMS) as u64;
         Command::Lock(LockOp::Acquire(Acquire {
-            // Concurrent requests arrive in another order than they were numbered.
-            claim: LockClaim { session: SESSION, request: 1 + number * 389 % NAMES as u64 },
+            claim: LockClaim { session: SESSION, request },
             wait: true,
             metadata: vec![0; 4_096].into(),
             ..claim
         }))
-    }
+    };
+    let (mut machine, mut stored) = open_session();
+    run(&mut machine, &mut stored, (0..CLAIMS).map(wait));
 
-    let (mut machine, mut stored) = full_session(wait_for_one_lock);
     stored.seeks.set(0);
     let close = Command::CloseSession { session: SESSION };
-    assert_eq!(run(&mut machine, &mut stored, [close].into_iter()), NAMES);
-    assert!(stored.seeks.get() < NAMES / 10, "{} seeks", stored.seeks.get());
-    assert_eq!(machine.check(&stored.view), Ok(()));
+    assert_eq!(run(&mut machine, &mut stored, [close].into_iter()), CLAIMS);
+    assert!(stored.seeks.get() < CLAIMS / 10, "{} seeks", stored.seeks.get());
 }

@@ -32,10 +32,13 @@ fn with_claims(requests: u64) -> FilledState {
 
 #[test]
 fn weights_cover_the_memory_of_claims_and_of_their_end() {
-    let state = with_claims(10);
-    for command in [acquire(11), Command::CloseSession { session: LEASE }] {
+    let close = Command::CloseSession { session: LEASE };
+    let few = with_claims(10);
+    // The end of so many claims reads ahead.
+    let many = with_claims(40);
+    for (state, command) in [(&few, acquire(11)), (&few, close.clone()), (&many, close)] {
         assert!(WriteWeighing::is_needed(&command));
-        let (memory, _) = measure(&state, &command);
+        let (memory, _) = measure(state, &command);
         let weight = state.weigh(&proposal(command));
         assert!((memory * 4 / 5..memory * 3).contains(&weight.memory_bytes), "{memory} bytes, {weight:?}");
     }

@@ -330,16 +330,17 @@ impl<'v> EntryOverlay<'v> {
 
     /// Runs `work`, which looks up the records of this number of names in ascending order.
     pub(crate) fn with_read_ahead(&mut self, names: usize, work: impl FnOnce(&mut Self)) {
-        self.expect_lookups(names);
+        if names >= READ_AHEAD_NAMES_MIN {
+            self.begin_read_ahead();
+        }
         work(self);
         self.below.read_ahead = None;
     }
 
-    /// Corrects the number of names within [`with_read_ahead`](Self::with_read_ahead), if the work finds more.
-    pub(crate) fn expect_lookups(&mut self, names: usize) {
-        if names >= READ_AHEAD_NAMES_MIN && self.below.read_ahead.is_none() {
-            self.below.read_ahead = Some(Box::new(ReadAheadView::new(self.below.view)));
-        }
+    /// Reads ahead for the rest of [`with_read_ahead`](Self::with_read_ahead), however few its names are.
+    pub(crate) fn begin_read_ahead(&mut self) {
+        let view = self.below.view;
+        self.below.read_ahead.get_or_insert_with(|| Box::new(ReadAheadView::new(view)));
     }
 
     /// Moves the events into an empty list, if that has more capacity.
