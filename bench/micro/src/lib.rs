@@ -47,6 +47,11 @@ pub const ALL: [Piece; 14] = [
     ("take 100 linearizable reads through a member", member::reads),
 ];
 
+/// Size of the value in [`LARGE_PUT`].
+pub const LARGE_VALUE_BYTES: usize = 100_000;
+/// The piece of work whose copies are counted.
+pub const LARGE_PUT: Piece = ("take a put of 100 kB through a member", member::large_put);
+
 /// Number of items that one run puts, reads or ends.
 const COUNT: u64 = 100;
 /// Number of keys in the state.

@@ -4,16 +4,17 @@
 
 use oarlock_micro::doors::DOORS;
 use oarlock_micro::growth::GROWTHS;
-use oarlock_micro::{ALL, work};
+use oarlock_micro::{ALL, LARGE_PUT, work};
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let mut pieces = ALL.iter().chain([&LARGE_PUT]);
     let mut growths = GROWTHS.iter().chain(&DOORS);
     let number = |text: &str| text.parse::<u64>().expect("a number");
     let (mut run, times) = match &arguments[..] {
         [name, times] => {
             let (_, prepare) =
-                ALL.iter().find(|(known, _)| known == name).expect("one of the names that are listed");
+                pieces.find(|(known, _)| known == name).expect("one of the names that are listed");
             (prepare(), number(times))
         }
         [name, times, size] => {
@@ -21,7 +22,7 @@ fn main() {
             ((piece.prepare)(number(size)), number(times))
         }
         _ => {
-            let names = ALL.iter().map(|(name, _)| *name).chain(growths.map(|piece| piece.name));
+            let names = pieces.map(|(name, _)| *name).chain(growths.map(|piece| piece.name));
             return names.for_each(|name| println!("{name}"));
         }
     };

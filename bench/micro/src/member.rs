@@ -1,7 +1,8 @@
 //! Measures requests through a whole member, from its front end and back: everything that a server does, except for
 //! sockets.
 
-use super::{Run, keys, log, put, write};
+use super::{LARGE_VALUE_BYTES, Run, key, keys, log, put, write};
+use bytes::Bytes;
 use oarlock_node::core::consensus::{Replica, ReplicaOptions, conf};
 use oarlock_node::core::io::{CoreInput, CoreOutput, Now};
 use oarlock_node::core::member_core::{CoreOptions, MemberCore};
@@ -9,7 +10,7 @@ use oarlock_node::core::request::{Consistency, MemberRequest, Origin, RaftRole, 
 use oarlock_node::storage::memory::MemoryBase;
 use oarlock_node::storage::state::{StateOptions, StateStore};
 use oarlock_state::Machine;
-use oarlock_types::command::{KeyRange, RangeQuery};
+use oarlock_types::command::{KeyRange, KvPut, RangeQuery};
 use oarlock_types::{Caller, Command, MemberId, Query};
 use std::sync::Arc;
 use tempfile::TempDir;
@@ -93,6 +94,18 @@ pub(super) fn puts() -> Run {
         let compact = Command::Compact { revision: member.core.revision() };
         let commands = std::iter::once(compact).chain(keys().map(|key| write(put(key))));
         member.answer(commands.map(|command| MemberRequest::Write(WriteRequest::of(command))).collect());
+    })
+}
+
+/// Measures one put of a large value, in the same way.
+pub(super) fn large_put() -> Run {
+    let mut member = SingleMember::new();
+    member.answer(vec![MemberRequest::Write(WriteRequest::of(write(put(key(0)))))]);
+    let value = Bytes::from(vec![b'v'; LARGE_VALUE_BYTES]);
+    Box::new(move || {
+        let compact = Command::Compact { revision: member.core.revision() };
+        let commands = [compact, write(KvPut { value: value.clone(), ..put(key(0)) })];
+        member.answer(commands.map(|command| MemberRequest::Write(WriteRequest::of(command))).into());
     })
 }
 

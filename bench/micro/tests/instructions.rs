@@ -1,5 +1,5 @@
 //! Checks that no piece of a member's work takes far more instructions than when `instructions.txt` was
-//! written.
+//! written, and that large values are copied no more often.
 //!
 //! The number of instructions does not depend on the machine's speed and load. After a change that is worth its cost,
 //! or that saves much, update the numbers with `UPDATE_GOLDENFILES=1 cargo test --release -p oarlock-micro --test instructions -- --ignored`, and read
@@ -7,16 +7,19 @@
 
 mod counted;
 
-use oarlock_micro::ALL;
+use oarlock_micro::{ALL, LARGE_PUT, LARGE_VALUE_BYTES};
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Limit for the instructions of a piece of work, in percent of the baseline. Some of the difference comes from other
 /// compilers and processors.
 const PERCENT_MAX: u64 = 150;
 /// Percentage below which the baseline must be updated, because it would not show an increase any more.
 const PERCENT_MIN: u64 = 67;
+/// Number of times that a single member copies a large value, from its request to the state in memory.
+const COPIES: u64 = 6;
 
 #[test]
 #[ignore = "needs an optimized build"]
@@ -36,6 +39,31 @@ fn nothing_takes_much_more_than_it_took() {
         faults.is_empty(),
         "{faults:#?}\nFind out why. If it is worth it, renew the baseline: see this file"
     );
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn a_large_value_is_copied_as_often_as_before() {
+    const RUNS: u64 = 20;
+    // The difference leaves out the start of the program.
+    let bytes = copied_bytes(2 * RUNS) - copied_bytes(RUNS);
+    let copies = bytes as f64 / RUNS as f64 / LARGE_VALUE_BYTES as f64;
+    assert_eq!(copies.round() as u64, COPIES, "{copies:.2} copies; if they are fewer, lower the constant");
+}
+
+/// Returns the bytes that pass through `memcpy` and its relatives in a program that does this number of large puts.
+fn copied_bytes(runs: u64) -> u64 {
+    let output = Command::new("valgrind")
+        .args(["--tool=dhat", "--mode=copy", "--dhat-out-file=/dev/null"])
+        .args([env!("CARGO_BIN_EXE_oarlock-micro"), LARGE_PUT.0, &runs.to_string()])
+        .output()
+        .expect("valgrind can be started; deploy/setup.sh --tests installs it");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{said}");
+
+    // `==42== Total:     1,234 bytes in 56 blocks`
+    let total = said.split_once("Total:").and_then(|(_, rest)| rest.split_whitespace().next());
+    total.and_then(|total| total.replace(',', "").parse().ok()).unwrap_or_else(|| panic!("{said}"))
 }
 
 fn baseline() -> PathBuf {
