@@ -108,12 +108,14 @@ impl ZnodeWatchTable {
         self.closed.extend(self.paths.remove(&conn).map(|paths| (conn, paths.into_iter())));
     }
 
-    /// Removes up to `budget` watches of closed connections. Returns true if more are left.
-    pub fn remove_closed(&mut self, budget: usize) -> bool {
-        for _ in 0..budget {
+    /// Removes watches of closed connections, up to `budget` watches plus KiB of their paths. Returns true if more are left.
+    pub fn remove_closed(&mut self, mut budget: usize) -> bool {
+        while budget > 0 {
             let Some((conn, paths)) = self.closed.last_mut() else { break };
             let conn = *conn;
-            match paths.next() {
+            let path = paths.next();
+            budget = budget.saturating_sub(1 + path.as_ref().map_or(0, |path| path.len() / 1024));
+            match path {
                 Some(path) => self.remove(conn, &path, None),
                 None => drop(self.closed.pop()),
             }
@@ -193,6 +195,15 @@ mod tests {
         assert_eq!(fire(&mut table, "/a", Deleted), [3, 4], "one-time watches have fired");
         table.remove(4, &Bytes::from("/"), None);
         assert!(fire(&mut table, "/ab", Created).is_empty(), "a sibling is no descendant");
+    }
+
+    #[test]
+    fn long_paths_of_a_closed_connection_are_removed_in_smaller_steps() {
+        let mut table = ZnodeWatchTable::default();
+        (0..10).for_each(|number| table.add(1, &[number; 10_240], ZnodeWatch::Data));
+        table.close(1);
+        assert!(table.remove_closed(22));
+        assert_eq!(table.len(), 8);
     }
 
     #[test]
