@@ -12,6 +12,7 @@ use oarlock_base::observe::calls::Calls;
 use oarlock_base::observe::log_rate_limit::LogRateLimit;
 use oarlock_base::open_files::OpenFileLimits;
 use oarlock_base::tls::Authorities;
+use oarlock_base::turns::Turns;
 use oarlock_base::wall_clock::now_ms;
 use oarlock_console::Console;
 use oarlock_doors::auth::Authenticator;
@@ -154,6 +155,7 @@ impl RunningServer {
         let room = MemoryBudget::new(memory_budget::MemoryLimits::of(ledger));
         let port = |services: Services, connections: usize, files: usize| {
             Arc::new(ListenerContext {
+                newcomers: Turns::default(),
                 services: Arc::new(services),
                 connections: ConnectionLimit::new(connections, files, ledger.clone(), logger.clone()),
                 spare_refusal: native::errors::unavailable(spare::REFUSAL),

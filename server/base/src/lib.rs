@@ -10,4 +10,5 @@ pub mod rare_event;
 pub mod tasks;
 pub mod thread_priority;
 pub mod tls;
+pub mod turns;
 pub mod wall_clock;

@@ -14,6 +14,7 @@ use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_base::observe::log_rate_limit::LogRateLimit;
 use oarlock_base::observe::zookeeper::{ZooKeeperCounts, ZooKeeperTraffic};
 use oarlock_base::tasks::Tasks;
+use oarlock_base::turns::Turns;
 use oarlock_base::wall_clock::now_ms;
 use oarlock_node::shell::handle::Handle;
 use slog::{Logger, warn};
@@ -70,6 +71,8 @@ pub struct ZooKeeperPort {
     pub(crate) started: Instant,
     pub(crate) warnings: LogRateLimit,
     pub(crate) failed_logins: AtomicU64,
+    /// Turns of the connections that send much.
+    pub(crate) bulk_turns: Turns,
     /// Answers to the four-letter words that list connections, sessions or watches.
     pub(crate) list_answers: BTreeMap<&'static str, SharedAnswer>,
     connections: Mutex<BTreeMap<u64, Arc<Mutex<ListedConnection>>>>,
@@ -84,6 +87,7 @@ impl ZooKeeperPort {
             started: Instant::now(),
             warnings: LogRateLimit::default(),
             failed_logins: AtomicU64::new(0),
+            bulk_turns: Turns::default(),
             list_answers: LIST_WORDS.map(|word| (word, SharedAnswer::default())).into(),
             connections: Mutex::default(),
         })

@@ -21,6 +21,7 @@ use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_base::observe::counted::{ClientBytes, CountedStream};
 use oarlock_base::observe::log_rate_limit::LogRateLimit;
 use oarlock_base::tasks::Tasks;
+use oarlock_base::turns::Turns;
 use slog::{Logger, debug, info, warn};
 use socket2::{SockRef, TcpKeepalive};
 use std::error::Error;
@@ -50,6 +51,8 @@ pub struct ListenerContext {
     pub services: Arc<Services>,
     /// Limit on the connections.
     pub connections: Arc<ConnectionLimit>,
+    /// Turns of new connections. A client may open thousands, and only then send on all of them.
+    pub newcomers: Turns,
     /// Status with [`spare::REFUSAL`], whose details tell clients that nothing was done.
     pub spare_refusal: tonic::Status,
     /// Maximum number of concurrent streams on an HTTP/2 connection.
@@ -230,6 +233,7 @@ async fn serve(
         begun = timeout(PATIENCE, Socket::detect(stream)) => begun??,
         () = closing.wait_for_begin() => None,
     };
+    port.newcomers.wait().await;
     match begun {
         None => Ok(()),
         Some((socket, version @ (HttpVersion::Http1 | HttpVersion::Tls))) => {

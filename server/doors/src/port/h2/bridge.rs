@@ -13,6 +13,7 @@ use h2::{Reason, RecvStream, SendStream};
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse};
+use oarlock_base::turns::Turns;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -54,7 +55,7 @@ pub(super) fn admit(
 }
 
 /// Serves one request through the router. With `is_stream`, the client may send any number of messages. If the client
-/// cancels the request, the router's work on it is dropped.
+/// cancels the request, the router's work on it is dropped. With `turns`, it waits for one of them first.
 pub(super) async fn serve(
     mut router: Router,
     mut request: Request<RecvStream>,
@@ -62,7 +63,12 @@ pub(super) async fn serve(
     is_stream: bool,
     share: Arc<ConnectionBudget>,
     _charge: Charge,
+    turns: Option<Arc<Turns>>,
 ) {
+    if let Some(turns) = turns {
+        turns.wait().await;
+    }
+
     let length = content_length(&request);
     let meter = Meter::new(&mut request, is_stream, share);
     let incoming = |stream| BridgedBody { stream, length, data_done: false, taken: 0, meter };
