@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 
 /// Number of a session's claims from which their records are read ahead. For fewer, the buffers would take more memory
 /// than the weight of the session's end allows.
-const READ_AHEAD_CLAIMS_MIN: usize = 2_048;
+const READ_AHEAD_CLAIMS_MIN: usize = 1_024;
 
 /// Removes a claim from its queue, and from all other queues in which it waits under the same ticket.
 pub(super) fn leave_queues(

@@ -35,7 +35,7 @@ fn weights_cover_the_memory_of_claims_and_of_their_end() {
     let close = Command::CloseSession { session: LEASE };
     let few = with_claims(10);
     // The end of so many claims reads ahead.
-    let many = with_claims(40);
+    let many = with_claims(17);
     for (state, command) in [(&few, acquire(11)), (&few, close.clone()), (&many, close)] {
         assert!(WriteWeighing::is_needed(&command));
         let (memory, _) = measure(state, &command);
