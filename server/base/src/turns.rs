@@ -8,7 +8,7 @@ use tokio::task::yield_now;
 
 /// Number of connections or calls that begin in one turn.
 pub const BEGINNINGS_PER_TURN: usize = 8;
-/// Size of received data that takes about as long as beginning a call, in bytes.
+/// Size of data that takes about as long as beginning a call, in bytes.
 pub const BYTES_PER_BEGINNING: usize = 32 << 10;
 
 /// Queue of work that waits for its turn, in the order of its arrival.
@@ -22,12 +22,18 @@ impl Default for Turns {
 }
 
 impl Turns {
+    /// Creates a queue that keeps up with a listener. A turn lasts two passes over the ready tasks, and the listener accepts
+    /// connections in each.
+    pub fn for_connections() -> Self {
+        Self(Semaphore::new(2 * BEGINNINGS_PER_TURN))
+    }
+
     /// Waits until a connection or a call may begin.
     pub async fn wait(&self) {
         self.wait_with_bytes(0).await;
     }
 
-    /// Waits until these received bytes may be processed. Many of them get a turn of their own.
+    /// Waits until these bytes may be decoded or encoded. Many of them get a turn of their own.
     pub async fn wait_with_bytes(&self, bytes: usize) {
         let share = (bytes / BYTES_PER_BEGINNING).clamp(1, BEGINNINGS_PER_TURN);
         let _turn = self.0.acquire_many(share as u32).await.expect("the semaphore is never closed");

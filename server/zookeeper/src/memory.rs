@@ -77,6 +77,11 @@ impl ZooKeeperCharges {
         if self.frame.is_some() { None } else { needed }
     }
 
+    /// Returns false while a large frame needs more than these `buffered` bytes.
+    pub(crate) fn has_whole_frame(&self, buffered: usize) -> bool {
+        self.frame.as_ref().is_none_or(|frame| buffered >= frame.bytes())
+    }
+
     /// Returns the bytes that may be read beside `buffered` ones. Zero means that a reply must come first.
     pub(crate) fn read_limit(&self, connection: &ZooKeeperClientConnection, buffered: usize) -> usize {
         if let Some(frame) = &self.frame {

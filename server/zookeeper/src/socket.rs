@@ -228,8 +228,8 @@ impl<'p> ConnectionTask<'p> {
         let mut stalled = pin!(inbox.account.stalled());
         let mut turn_bytes = 0;
         loop {
-            if turn_bytes >= BYTES_PER_BEGINNING {
-                port.bulk_turns.wait_with_bytes(std::mem::take(&mut turn_bytes)).await;
+            if turn_bytes >= BYTES_PER_BEGINNING && self.charges.has_whole_frame(input.len()) {
+                port.wait_for_bulk_turn(std::mem::take(&mut turn_bytes)).await;
             }
 
             let now_us = port.now_us();

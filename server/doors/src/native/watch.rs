@@ -10,7 +10,8 @@ use super::stream::next;
 use super::tags::{self, ReplyKind, tag};
 use super::watch_ids::WatchIds;
 use crate::ask::outbox::{self, OpenRequestKind, Outbox, OutboxItem};
-use futures::Stream;
+use futures::{FutureExt, Stream};
+use oarlock_base::turns::Turns;
 use oarlock_node::core::request::{MemberRequest, Refusal};
 use oarlock_node::shell::handle::Conn;
 use oarlock_proto::v1::{self, watch_request, watch_server::Watch};
@@ -20,23 +21,26 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::sync::Notify;
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, JoinHandle};
 use tonic::{Request, Response, Status, Streaming};
 
 /// Approximate number of bytes that are taken from the queue at a time.
 const BATCH_BYTES: usize = 64 * 1024;
+/// Size from which a batch waits for its turn. One large value may be due on hundreds of streams at once.
+const LARGE_BATCH_BYTES: usize = 256 << 10;
 /// Id in the tag of requests for progress, whose reply is not sent to the client. No watch has this id.
 const PROGRESS: u64 = 0;
 
 /// Implements the `Watch` service.
 pub struct WatchService {
     door: Arc<NativeDoor>,
+    turns: Arc<Turns>,
 }
 
 impl WatchService {
     /// Creates the service.
     pub fn new(door: Arc<NativeDoor>) -> Self {
-        Self { door }
+        Self { door, turns: Arc::default() }
     }
 }
 
@@ -49,7 +53,7 @@ impl Watch for WatchService {
         request: Request<Streaming<v1::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let door = self.door.admit(request.metadata())?;
-        Ok(Response::new(begin(door, request.into_inner())))
+        Ok(Response::new(begin(door, self.turns.clone(), request.into_inner())))
     }
 }
 
@@ -67,7 +71,7 @@ impl outbox::DoorMessage for WatchStreamMessage {
     }
 }
 
-fn begin(door: Arc<NativeDoor>, incoming: Streaming<v1::WatchRequest>) -> WatchResponses {
+fn begin(door: Arc<NativeDoor>, turns: Arc<Turns>, incoming: Streaming<v1::WatchRequest>) -> WatchResponses {
     let outbox = Arc::new(Outbox::new(door.limits().of_stream()));
     let conn = Arc::new(door.open_conn(outbox.clone()));
     let watches = Arc::new(WatchIds::new(door.limits().watches));
@@ -79,7 +83,7 @@ fn begin(door: Arc<NativeDoor>, incoming: Streaming<v1::WatchRequest>) -> WatchR
         wants_heartbeats: Notify::new(),
     };
     let reader = tokio::spawn(reader.run(incoming)).abort_handle();
-    WatchResponses { door, outbox, conn, watches, ready: VecDeque::new(), owed: 0, reader }
+    WatchResponses { door, outbox, conn, watches, ready: VecDeque::new(), owed: 0, reader, turns, turn: None }
 }
 
 struct WatchStreamReader {
@@ -186,6 +190,9 @@ pub struct WatchResponses {
     /// Credit to return for the frames that were taken last.
     owed: usize,
     reader: AbortHandle,
+    turns: Arc<Turns>,
+    /// The wait for the turn of `ready`. It is a task, because the transport may stop polling, which must hold up nobody else.
+    turn: Option<JoinHandle<()>>,
 }
 
 impl WatchResponses {
@@ -213,6 +220,10 @@ impl Stream for WatchResponses {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
+            if let Some(turn) = &mut self.turn {
+                let _ = std::task::ready!(turn.poll_unpin(context));
+                self.turn = None;
+            }
             while let Some(item) = self.ready.pop_front() {
                 if let Some(response) = self.convert(item) {
                     return Poll::Ready(Some(response));
@@ -227,6 +238,12 @@ impl Stream for WatchResponses {
             };
             self.owed = batch.watch_bytes;
             self.ready = batch.items.into();
+
+            if batch.watch_bytes >= LARGE_BATCH_BYTES {
+                let turns = self.turns.clone();
+                let bytes = batch.watch_bytes;
+                self.turn = Some(tokio::spawn(async move { turns.wait_with_bytes(bytes).await }));
+            }
         }
     }
 }

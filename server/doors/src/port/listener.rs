@@ -216,7 +216,8 @@ async fn serve(
     closing: &ConnectionShutdown,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let place = ConnectionPlace::current();
-    let services = if place.is_admitted() {
+    let is_admitted = place.is_admitted();
+    let services = if is_admitted {
         port.services.clone()
     } else {
         Arc::new(spare::services(&port.services, place, port.spare_refusal.clone()))
@@ -233,7 +234,11 @@ async fn serve(
         begun = timeout(PATIENCE, Socket::detect(stream)) => begun??,
         () = closing.wait_for_begin() => None,
     };
-    port.newcomers.wait().await;
+    // A spare place lasts too briefly for a wait. A shutdown waits for the request, which has arrived.
+    if begun.is_some() && is_admitted {
+        let _busy = closing.guard();
+        port.newcomers.wait().await;
+    }
     match begun {
         None => Ok(()),
         Some((socket, version @ (HttpVersion::Http1 | HttpVersion::Tls))) => {
@@ -268,6 +273,8 @@ async fn serve_http1(
     builder.keep_alive(ConnectionPlace::current().is_admitted());
     let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
     tokio::select! {
+        // A request that has arrived is read before the shutdown can close its connection.
+        biased;
         ended = connection.as_mut() => return Ok(ended?),
         () = closing.wait_for_begin() => {}
     }
