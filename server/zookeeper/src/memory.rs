@@ -3,6 +3,7 @@
 use crate::connection::ZooKeeperClientConnection;
 use crate::response::LENGTH_BYTES;
 use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse};
+use oarlock_base::turns::BYTES_PER_BEGINNING;
 
 /// Bytes that are read at once from a quiet connection.
 pub(crate) const SMALL_READ_BYTES: usize = 512;
@@ -28,6 +29,8 @@ pub(crate) struct ZooKeeperCharges {
     pub(crate) sending_bytes: usize,
     unchecked_event_bytes: usize,
     last_read_bytes: usize,
+    /// Bytes that were received since the other tasks last had to run.
+    bulk_bytes: usize,
 }
 
 impl ZooKeeperCharges {
@@ -40,6 +43,7 @@ impl ZooKeeperCharges {
             sending_bytes: 0,
             unchecked_event_bytes: 0,
             last_read_bytes: 0,
+            bulk_bytes: 0,
         }
     }
 
@@ -77,9 +81,10 @@ impl ZooKeeperCharges {
         if self.frame.is_some() { None } else { needed }
     }
 
-    /// Returns false while a large frame needs more than these `buffered` bytes.
-    pub(crate) fn has_whole_frame(&self, buffered: usize) -> bool {
-        self.frame.as_ref().is_none_or(|frame| buffered >= frame.bytes())
+    /// Returns the size of the received data if it must wait for a turn now. A large frame waits once, when it is whole.
+    pub(crate) fn take_bulk_bytes(&mut self, buffered: usize) -> Option<usize> {
+        let is_whole = self.frame.as_ref().is_none_or(|frame| buffered >= frame.bytes());
+        (is_whole && self.bulk_bytes >= BYTES_PER_BEGINNING).then(|| std::mem::take(&mut self.bulk_bytes))
     }
 
     /// Returns the bytes that may be read beside `buffered` ones. Zero means that a reply must come first.
@@ -96,8 +101,17 @@ impl ZooKeeperCharges {
         }
     }
 
-    /// Notes the size of a read, which the next one follows.
-    pub(crate) fn note_read(&mut self, bytes: usize) {
+    /// Notes that the connection is quiet, so that its next read is short.
+    pub(crate) fn note_idle(&mut self) {
+        self.last_read_bytes = 0;
+    }
+
+    /// Notes the size of a read, which the next one follows. `buffered` includes its bytes.
+    pub(crate) fn note_read(&mut self, bytes: usize, limit: usize, buffered: usize) {
+        // After a short read, the socket is empty, and the other tasks run anyway.
+        let unbroken_bytes = if bytes < limit { 0 } else { self.bulk_bytes + bytes };
+        self.bulk_bytes = unbroken_bytes.max(buffered);
+
         // A large frame is usually followed by another. That needs a second read anyway, and the bytes of the first one
         // are copied into its buffer, so they should be few.
         let is_large = self.frame.as_ref().is_some_and(|frame| frame.bytes() > LARGE_READ_BYTES);

@@ -14,7 +14,6 @@ use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse};
 use oarlock_base::net::connection_limit::{ConnectionPlace, ConnectionPurpose};
 use oarlock_base::net::{NetStream, WriteHalf, remote};
 use oarlock_base::tls::Certificate;
-use oarlock_base::turns::BYTES_PER_BEGINNING;
 use oarlock_node::core::request::{Refusal, RequestResult, WatchFrame, reply_bytes};
 use oarlock_node::shell::handle::{Conn, OutOfService, ReplySink, StreamPurpose};
 use oarlock_types::auth::AuthRejection;
@@ -226,10 +225,9 @@ impl<'p> ConnectionTask<'p> {
         let (mut reader, mut writer) = stream.split();
         let mut output = Bytes::new();
         let mut stalled = pin!(inbox.account.stalled());
-        let mut turn_bytes = 0;
         loop {
-            if turn_bytes >= BYTES_PER_BEGINNING && self.charges.has_whole_frame(input.len()) {
-                port.wait_for_bulk_turn(std::mem::take(&mut turn_bytes)).await;
+            if let Some(bytes) = self.charges.take_bulk_bytes(input.len()) {
+                port.wait_for_bulk_turn(bytes).await;
             }
 
             let now_us = port.now_us();
@@ -274,12 +272,7 @@ impl<'p> ConnectionTask<'p> {
                     // Unlike after a half-close, no reply can reach the client, so its requests are given up.
                     Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return Err(error),
                     Ok(0) | Err(_) => self.connection.finish(),
-                    Ok(bytes) => {
-                        self.charges.note_read(bytes);
-                        // After a short read, the socket is empty, and the other tasks run anyway.
-                        turn_bytes = if bytes < read_limit { 0 } else { turn_bytes + bytes };
-                        turn_bytes = turn_bytes.max(input.len());
-                    }
+                    Ok(bytes) => self.charges.note_read(bytes, read_limit, input.len()),
                 },
                 charge = inbox.account.wait_for_room(MemoryUse::Requests, missing.unwrap_or(0)), if missing.is_some() => {
                     self.charges.frame = Some(charge);
@@ -432,7 +425,7 @@ impl<'p> ConnectionTask<'p> {
         self.connection.shrink();
         if input.is_empty() {
             *input = BytesMut::new();
-            self.charges.note_read(0);
+            self.charges.note_idle();
         }
     }
 
