@@ -13,7 +13,6 @@ import (
 	"os/exec"
 	"slices"
 	"syscall"
-	"time"
 )
 
 // bystandersVariable makes this program run the bystanders. It has the number and first port of their two members.
@@ -31,7 +30,7 @@ const (
 
 // bystanderAnswer follows each order.
 type bystanderAnswer struct {
-	Waits   map[waitKind]waitSummary
+	Waits   map[waitKind]waitSamples
 	Failure string
 }
 
@@ -60,7 +59,7 @@ func (b *testBed) spawnBystanders() error {
 }
 
 // order returns the waits since the last forgetLatencies, and an error if a bystander has ever been harmed.
-func (p bystanderProcess) order(order bystanderOrder) (map[waitKind]waitSummary, error) {
+func (p bystanderProcess) order(order bystanderOrder) (map[waitKind]waitSamples, error) {
 	fmt.Fprintln(p.orders, order)
 	var answer bystanderAnswer
 	if err := p.answers.Decode(&answer); err != nil {
@@ -78,7 +77,7 @@ func serveBystanders(members string) error {
 	if _, err := fmt.Sscan(members, &target.number, &target.firstPort, &other.number, &other.firstPort); err != nil {
 		return err
 	}
-	group := &bystanderGroup{ctx: context.Background(), holders: map[string]lockHolder{}, latencies: map[waitKind][]time.Duration{}}
+	group := &bystanderGroup{ctx: context.Background(), holders: map[string]lockHolder{}, latencies: map[waitKind]waitSamples{}}
 	if err := group.start(&target, &other); err != nil {
 		return err
 	}
@@ -108,9 +107,9 @@ func serveBystanders(members string) error {
 func (g *bystanderGroup) answer() bystanderAnswer {
 	g.mutex.Lock()
 	defer g.mutex.Unlock()
-	answer := bystanderAnswer{Waits: map[waitKind]waitSummary{}, Failure: g.failure}
+	answer := bystanderAnswer{Waits: map[waitKind]waitSamples{}, Failure: g.failure}
 	for kind, latencies := range g.latencies {
-		answer.Waits[kind] = summarize(latencies)
+		answer.Waits[kind] = slices.Clone(latencies)
 	}
 
 	losses := 0

@@ -68,7 +68,7 @@ type bystanderGroup struct {
 	// probing is the same for probes, which go on during a pause.
 	probing   sync.RWMutex
 	mutex     sync.Mutex
-	latencies map[waitKind][]time.Duration
+	latencies map[waitKind]waitSamples
 	failure   string
 }
 
@@ -118,7 +118,7 @@ func (g *bystanderGroup) timeOperation(open *sync.RWMutex, kind waitKind, name s
 
 	g.mutex.Lock()
 	defer g.mutex.Unlock()
-	g.latencies[kind] = append(g.latencies[kind], time.Since(began))
+	g.latencies[kind] = append(g.latencies[kind], bystanderWait{name, time.Since(began)})
 	if err != nil {
 		g.failure = fmt.Sprintf("bystander %s was not served: %v", name, err)
 	}

@@ -132,7 +132,7 @@ func (cell matrixCell) run(b *testBed, report *cellReport) error {
 	}
 	report.publishedWait = cell.publishedWait()
 	report.judgesLongestWrite = cell[0].shape == endingTogether
-	b.bystanders.order(forgetLatencies)
+	b.forgetWaits()
 
 	requests, cancel := context.WithCancel(connected)
 	var senders sync.WaitGroup
@@ -239,9 +239,10 @@ func (c *carelessClient) sendImpatiently(ctx context.Context, number int) {
 	}
 }
 
-// waitForAnswer gives the client time for one successful request, unless all have ended.
+// waitForAnswer gives the client time for one successful request, unless all have ended. Eight backups of a gibibyte in
+// JSON advance together, so the first of them takes over a minute.
 func (c *carelessClient) waitForAnswer() {
-	c.bed.eventually(setupTimeout/2, func(context.Context) error {
+	c.bed.eventually(2*setupTimeout, func(context.Context) error {
 		if c.tally.counts[succeeded].Load() == 0 && c.tally.open.Load() > 0 {
 			return errors.New("no answer")
 		}

@@ -29,7 +29,8 @@ type cellReport struct {
 	name     string
 	runtime  string
 	peakMiB  int64
-	waits    map[waitKind]waitSummary
+	waits    map[waitKind]waitSamples
+	stalls   string
 	took     time.Duration
 	outcomes []string
 	faults   []string
@@ -39,6 +40,9 @@ type cellReport struct {
 	publishedWait time.Duration
 	// judgesLongestWrite limits the longest wait of writes and linearizable reads, and not only their p99.
 	judgesLongestWrite bool
+	// runs is the number of runs whose waits the report has.
+	runs             int
+	hasOnlyMissedP99 bool
 }
 
 // fail records a fault after which the cluster is still usable.
@@ -54,12 +58,19 @@ func (r *cellReport) harm(err error) {
 }
 
 func (r *cellReport) String() string {
-	verdict := "pass"
 	if len(r.faults) > 0 {
-		verdict = "FAILED"
+		return r.line("FAILED")
 	}
-	return fmt.Sprintf("%-6s %-48s %-7s %4d MiB  writes %v ms  keep-alives %v ms %5.1f s  %s", verdict, r.name, r.runtime,
-		r.peakMiB, r.waits[inLogOrder], r.waits[keepAlives], r.took.Seconds(), strings.Join(slices.Concat(r.outcomes, r.faults), " | "))
+	return r.line("pass")
+}
+
+func (r *cellReport) line(verdict string) string {
+	notes := slices.Concat(r.outcomes, r.faults)
+	if r.runs > 1 {
+		notes = append(notes, fmt.Sprintf("waits of %d runs", r.runs))
+	}
+	return fmt.Sprintf("%-6s %-48s %-7s %4d MiB  writes %v ms  keep-alives %v ms %5.1f s  %s  %s", verdict, r.name, r.runtime,
+		r.peakMiB, r.waits[inLogOrder], r.waits[keepAlives], r.took.Seconds(), r.stalls, strings.Join(notes, " | "))
 }
 
 // print prints the line of a scenario's step, and returns an error if the step has failed.
@@ -73,7 +84,12 @@ func (r *cellReport) print() error {
 
 // judge does the work of a cell, and checks its effects on members and bystanders.
 func (b *testBed) judge(name string, work func(*testBed, *cellReport) error) *cellReport {
-	report := &cellReport{name: name}
+	return b.judgeAgain(&cellReport{name: name}, work)
+}
+
+// judgeAgain repeats the work of a report. Its waits count together with the new ones.
+func (b *testBed) judgeAgain(earlier *cellReport, work func(*testBed, *cellReport) error) *cellReport {
+	report := &cellReport{name: earlier.name, runs: earlier.runs + 1, waits: map[waitKind]waitSamples{}}
 	if isOarlock() {
 		report.runtime = b.runtime
 	}
@@ -87,19 +103,26 @@ func (b *testBed) judge(name string, work func(*testBed, *cellReport) error) *ce
 		return err
 	}))
 
-	b.bystanders.order(forgetLatencies)
+	b.forgetWaits()
 	report.harm(work(b, report))
 
 	waits, err := b.bystanders.order(pauseWork)
 	defer b.bystanders.order(resumeWork)
-	report.waits = waits
-	report.harm(err)
-	if !*untimed {
-		report.checkWaits()
+	for _, kind := range []waitKind{inLogOrder, keepAlives, serializableReads, ownTimer} {
+		report.waits[kind] = slices.Concat(earlier.waits[kind], waits[kind])
 	}
+	report.stalls = b.readStallMetrics().describeSince(b.stallsBefore)
+	report.harm(err)
 	if isOarlock() && !report.harmed {
 		report.harm(b.checkDigests())
 		report.harm(b.checkChargesReturn(charges))
+	}
+
+	if !*untimed {
+		ofP99, ofLongest := report.checkWaits()
+		report.fail(ofLongest)
+		report.hasOnlyMissedP99 = ofP99 != nil && len(report.faults) == 0
+		report.fail(ofP99)
 	}
 
 	for _, member := range b.members {
@@ -109,10 +132,17 @@ func (b *testBed) judge(name string, work func(*testBed, *cellReport) error) *ce
 	// All other faults follow from a member's death.
 	if death := context.Cause(b.ctx); death != nil {
 		report.faults = nil
+		report.hasOnlyMissedP99 = false
 		report.harm(death)
 	}
 	report.took = time.Since(began)
 	return report
+}
+
+// forgetWaits begins the time that a report describes.
+func (b *testBed) forgetWaits() {
+	b.stallsBefore = b.readStallMetrics()
+	b.bystanders.order(forgetLatencies)
 }
 
 // checkDigests waits until all members have reported the same index, and compares their digests there.
@@ -146,7 +176,7 @@ func (b *testBed) charges(ctx context.Context) (map[string]float64, error) {
 	if !b.target().hasLedger {
 		return nil, nil
 	}
-	metrics, err := b.fetch(ctx, "/metrics")
+	metrics, err := b.target().fetch(ctx, "/metrics")
 	if err != nil {
 		return nil, err
 	}
@@ -174,9 +204,9 @@ func (b *testBed) checkChargesReturn(before map[string]float64) error {
 	})
 }
 
-// fetch gets a page from the target, on a new connection from the careless clients' address.
-func (b *testBed) fetch(ctx context.Context, path string) (string, error) {
-	request, err := http.NewRequestWithContext(ctx, "GET", b.target().url(clientPort)+path, nil)
+// fetch gets a page from the member, on a new connection from the careless clients' address.
+func (m *limitedMember) fetch(ctx context.Context, path string) (string, error) {
+	request, err := http.NewRequestWithContext(ctx, "GET", m.url(clientPort)+path, nil)
 	if err != nil {
 		return "", err
 	}
@@ -211,7 +241,7 @@ func (b *testBed) connectOperator(ctx context.Context) error {
 	if _, err := call(b.as(ctx, rootUser), connection, kind, ""); err != nil {
 		return fmt.Errorf("an operator's %s failed: %w", kind, err)
 	}
-	return errorOf(b.fetch(ctx, "/health"))
+	return errorOf(b.target().fetch(ctx, "/health"))
 }
 
 func (b *testBed) connectWatcher(ctx context.Context) error {

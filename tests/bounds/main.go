@@ -96,6 +96,7 @@ func runCells(folder string, cells []matrixCell) error {
 	var bed *testBed
 	var failed []string
 	passed := 0
+	repeated := 0
 
 	for index, cell := range cells {
 		if *timeLimit > 0 && time.Since(began) > *timeLimit {
@@ -110,24 +111,30 @@ func runCells(folder string, cells []matrixCell) error {
 		}
 
 		report := bed.judge(cell.name(), cell.run)
+		for report.needsMoreWaits() && !cell.spoils() {
+			fmt.Println(report.line("again"))
+			report = bed.judgeAgain(report, cell.run)
+		}
 		fmt.Println(report)
 		if report.harmed {
 			printLastWarnings(bed.target())
 		}
 		if len(report.faults) == 0 {
 			passed++
+			repeated += min(report.runs-1, 1)
 		} else {
 			failed = append(failed, cell.name())
 		}
 
 		isLast := index+1 == len(cells) || cells[index+1].runtime() != cell.runtime()
-		if isLast || report.harmed || cell.spoils() || bed.target().diskBytes() > 1<<30 {
+		// A cell that uses up its data has a cluster of its own, so that its work does not depend on the cells before it.
+		if isLast || report.harmed || cell.spoils() || cells[index+1].spoils() || bed.target().diskBytes() > 1<<30 {
 			bed.close()
 			bed = nil
 		}
 	}
 
-	fmt.Printf("%d cells passed and %d failed in %.0f s\n", passed, len(failed), time.Since(began).Seconds())
+	fmt.Printf("%d cells passed, %d of them in several runs, and %d failed in %.0f s\n", passed, repeated, len(failed), time.Since(began).Seconds())
 	if len(failed) > 0 {
 		return fmt.Errorf("these cells failed:\n  %s", strings.Join(failed, "\n  "))
 	}

@@ -112,7 +112,7 @@ func (g *bystanderGroup) probe(kind waitKind, name string, operation func(contex
 func (g *bystanderGroup) measureTimer() {
 	for began := time.Now(); pause(g.ctx, probeInterval); began = time.Now() {
 		g.mutex.Lock()
-		g.latencies[ownTimer] = append(g.latencies[ownTimer], time.Since(began)-probeInterval)
+		g.latencies[ownTimer] = append(g.latencies[ownTimer], bystanderWait{Took: time.Since(began) - probeInterval})
 		g.mutex.Unlock()
 	}
 }

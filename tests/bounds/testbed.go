@@ -40,6 +40,8 @@ type testBed struct {
 	control    map[*limitedMember]*grpc.ClientConn
 	tokens     sync.Map
 	bystanders bystanderProcess
+	// stallsBefore is the reading from the time when the bystanders forgot their waits.
+	stallsBefore stallMetrics
 	// stored has the names of the shared data that exists.
 	stored map[string]bool
 	// clients is the number of careless clients so far.

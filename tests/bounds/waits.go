@@ -3,6 +3,8 @@
 package main
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -12,6 +14,9 @@ const (
 	p99Max = 250 * time.Millisecond
 	// stallMin is the wait that no keep-alive and no serializable read may reach.
 	stallMin = time.Second
+	// p99SamplesMin is the number of keep-alives after which a p99 is final, and runsMax the number of runs.
+	p99SamplesMin = 1000
+	runsMax       = 10
 )
 
 // waitKind groups the bystanders' operations that have the same limits.
@@ -26,24 +31,40 @@ const (
 	ownTimer waitKind = "timer"
 )
 
-// waitSummary describes the waits of one kind.
-type waitSummary struct {
-	P99, Longest time.Duration
+// bystanderWait is the duration of one operation.
+type bystanderWait struct {
+	Bystander string
+	Took      time.Duration
 }
 
-func summarize(waits []time.Duration) waitSummary {
-	if len(waits) == 0 {
-		return waitSummary{}
+// waitSamples has waits of one kind.
+type waitSamples []bystanderWait
+
+// at returns the wait that so many percent of the others do not exceed.
+func (s waitSamples) at(percent int) time.Duration {
+	if len(s) == 0 {
+		return 0
 	}
-	slices.Sort(waits)
-	return waitSummary{waits[len(waits)*99/100], waits[len(waits)-1]}
+	slices.SortFunc(s, func(a, b bystanderWait) int { return cmp.Compare(a.Took, b.Took) })
+	return s[min(len(s)*percent/100, len(s)-1)].Took
 }
 
-func (s waitSummary) String() string {
-	if s.Longest == 0 {
+// delayed returns the longest wait of each bystander that has reached the limit, in milliseconds.
+func (s waitSamples) delayed(limit time.Duration) map[string]int64 {
+	longest := map[string]int64{}
+	for _, wait := range s {
+		if wait.Took >= limit {
+			longest[wait.Bystander] = max(longest[wait.Bystander], wait.Took.Milliseconds())
+		}
+	}
+	return longest
+}
+
+func (s waitSamples) String() string {
+	if len(s) == 0 {
 		return fmt.Sprintf("%4s/%4s", "-", "-")
 	}
-	return fmt.Sprintf("%4d/%4d", s.P99.Milliseconds(), s.Longest.Milliseconds())
+	return fmt.Sprintf("%4d/%4d", s.at(99).Milliseconds(), s.at(100).Milliseconds())
 }
 
 // heavyRequest is the size of the largest single request of a load, or of the removal of its data.
@@ -72,21 +93,31 @@ func (r heavyRequest) publishedWait() time.Duration {
 	return wait
 }
 
-// checkWaits records a fault for each limit that the waits have reached.
-func (r *cellReport) checkWaits() {
-	require := func(kind waitKind, measure string, wait, limit time.Duration) {
-		if wait >= limit {
-			r.fail(fmt.Errorf("the %s of %s is %d ms, and not below %d; the test's own timer was up to %d ms late",
-				measure, kind, wait.Milliseconds(), limit.Milliseconds(), r.waits[ownTimer].Longest.Milliseconds()))
+// checkWaits returns an error for each p99 and each longest wait that has reached its limit.
+func (r *cellReport) checkWaits() (ofP99, ofLongest error) {
+	check := func(kind waitKind, measure string, percent int, limit time.Duration) error {
+		wait := r.waits[kind].at(percent)
+		if wait < limit {
+			return nil
 		}
-	}
-	for _, kind := range []waitKind{keepAlives, serializableReads} {
-		require(kind, "p99", r.waits[kind].P99, p99Max)
-		require(kind, "longest wait", r.waits[kind].Longest, stallMin)
+		return fmt.Errorf("the %s of %s is %d ms, and not below %d; delayed: %v; the test's own timer was up to %d ms late",
+			measure, kind, wait.Milliseconds(), limit.Milliseconds(), r.waits[kind].delayed(limit), r.waits[ownTimer].at(100).Milliseconds())
 	}
 
-	require(inLogOrder, "p99", r.waits[inLogOrder].P99, p99Max+r.publishedWait)
+	ofP99 = check(inLogOrder, "p99", 99, p99Max+r.publishedWait)
 	if r.judgesLongestWrite {
-		require(inLogOrder, "longest wait", r.waits[inLogOrder].Longest, stallMin+r.publishedWait)
+		ofLongest = check(inLogOrder, "longest wait", 100, stallMin+r.publishedWait)
 	}
+	for _, kind := range []waitKind{keepAlives, serializableReads} {
+		ofP99 = errors.Join(ofP99, check(kind, "p99", 99, p99Max))
+		ofLongest = errors.Join(ofLongest, check(kind, "longest wait", 100, stallMin))
+	}
+	return ofP99, ofLongest
+}
+
+// needsMoreWaits returns true if only a p99 is in doubt, and rests on so few waits that a single pause of the machine decides
+// it. Repetitions do not end at the first good result, which would favour passing.
+func (r *cellReport) needsMoreWaits() bool {
+	isInDoubt := r.hasOnlyMissedP99 || r.runs > 1 && len(r.faults) == 0
+	return isInDoubt && len(r.waits[keepAlives]) < p99SamplesMin && r.runs < runsMax
 }
