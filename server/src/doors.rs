@@ -155,7 +155,7 @@ impl RunningServer {
         let room = MemoryBudget::new(memory_budget::MemoryLimits::of(ledger));
         let port = |services: Services, connections: usize, files: usize| {
             Arc::new(ListenerContext {
-                newcomers: Turns::for_connections(),
+                newcomers: Turns::default(),
                 services: Arc::new(services),
                 connections: ConnectionLimit::new(connections, files, ledger.clone(), logger.clone()),
                 spare_refusal: native::errors::unavailable(spare::REFUSAL),

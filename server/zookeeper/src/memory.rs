@@ -3,7 +3,6 @@
 use crate::connection::ZooKeeperClientConnection;
 use crate::response::LENGTH_BYTES;
 use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse};
-use oarlock_base::turns::BYTES_PER_BEGINNING;
 
 /// Bytes that are read at once from a quiet connection.
 pub(crate) const SMALL_READ_BYTES: usize = 512;
@@ -17,6 +16,8 @@ const SMALL_FRAME_BYTES: usize = 2 << 10;
 const PREPAID_REQUESTS: usize = 8;
 /// Bytes of events between two checks for room.
 const EVENT_CHECK_BYTES: usize = 16 << 10;
+/// Size from which requests or replies wait for a turn.
+pub(crate) const BULK_BYTES: usize = 32 << 10;
 
 /// Charges of a connection.
 pub(crate) struct ZooKeeperCharges {
@@ -84,7 +85,7 @@ impl ZooKeeperCharges {
     /// Returns the size of the received data if it must wait for a turn now. A large frame waits once, when it is whole.
     pub(crate) fn take_bulk_bytes(&mut self, buffered: usize) -> Option<usize> {
         let is_whole = self.frame.as_ref().is_none_or(|frame| buffered >= frame.bytes());
-        (is_whole && self.bulk_bytes >= BYTES_PER_BEGINNING).then(|| std::mem::take(&mut self.bulk_bytes))
+        (is_whole && self.bulk_bytes >= BULK_BYTES).then(|| std::mem::take(&mut self.bulk_bytes))
     }
 
     /// Returns the bytes that may be read beside `buffered` ones. Zero means that a reply must come first.

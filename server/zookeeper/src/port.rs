@@ -71,7 +71,7 @@ pub struct ZooKeeperPort {
     pub(crate) started: Instant,
     pub(crate) warnings: LogRateLimit,
     pub(crate) failed_logins: AtomicU64,
-    /// Turns of the connections that send much.
+    /// Turns of the connections that send or receive much.
     bulk_turns: Turns,
     /// Answers to the four-letter words that list connections, sessions or watches.
     pub(crate) list_answers: BTreeMap<&'static str, SharedAnswer>,
@@ -79,10 +79,10 @@ pub struct ZooKeeperPort {
 }
 
 impl ZooKeeperPort {
-    /// Waits until a connection may decode these many bytes. It serves no pings meanwhile, so the wait is limited.
+    /// Waits until a connection may decode or encode these many bytes. It serves no pings meanwhile, so the wait is limited.
     pub(crate) async fn wait_for_bulk_turn(&self, bytes: usize) {
         const WAIT_MAX: std::time::Duration = std::time::Duration::from_millis(500);
-        let _ = tokio::time::timeout(WAIT_MAX, self.bulk_turns.wait_with_bytes(bytes)).await;
+        let _ = tokio::time::timeout(WAIT_MAX, self.bulk_turns.wait(bytes)).await;
     }
 
     /// Prepares to serve clients.

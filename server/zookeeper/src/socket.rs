@@ -6,7 +6,7 @@ use crate::four_letter;
 use crate::handshake::{ConnectRequest, HANDSHAKE_BYTES_MAX};
 use crate::kerberos::KerberosLogin;
 use crate::login::LoginFailed;
-use crate::memory::{SMALL_READ_BYTES, ZooKeeperCharges};
+use crate::memory::{BULK_BYTES, SMALL_READ_BYTES, ZooKeeperCharges};
 use crate::port::{ListedConnection, ZooKeeperPort, lock};
 use crate::response::LENGTH_BYTES;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -151,6 +151,10 @@ struct ConnectionInbox {
 }
 
 impl ConnectionInbox {
+    fn bytes(&self) -> usize {
+        lock(&self.messages).iter().map(|(_, charge)| charge.bytes()).sum()
+    }
+
     fn push(&self, content_bytes: usize, message: MemberMessage) {
         let charge = self.account.charge(MemoryUse::Responses, size_of::<MemberMessage>() + content_bytes);
         lock(&self.messages).push((message, charge));
@@ -226,8 +230,9 @@ impl<'p> ConnectionTask<'p> {
         let mut output = Bytes::new();
         let mut stalled = pin!(inbox.account.stalled());
         loop {
-            if let Some(bytes) = self.charges.take_bulk_bytes(input.len()) {
-                port.wait_for_bulk_turn(bytes).await;
+            let bulk_bytes = self.charges.take_bulk_bytes(input.len()).unwrap_or(0) + inbox.bytes();
+            if bulk_bytes >= BULK_BYTES {
+                port.wait_for_bulk_turn(bulk_bytes).await;
             }
 
             let now_us = port.now_us();

@@ -10,6 +10,7 @@
 use super::remote::network;
 use crate::ledger::{Charge, ClientAccount, Ledger, MemoryUse};
 use crate::observe::log_rate_limit::LogRateLimit;
+use crate::turns::Turns;
 use slog::{Logger, warn};
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -53,6 +54,7 @@ pub struct ConnectionLimit {
 struct AdmittedConnections {
     all: ConnectionTotal,
     by_network: HashMap<IpAddr, ConnectionTotal>,
+    turns: HashMap<IpAddr, Turns>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -247,6 +249,12 @@ impl ConnectionPlace {
         true
     }
 
+    /// Returns the turns that the connections of this address share; `None` on a spare place, which lasts too briefly
+    /// for a wait.
+    pub fn turns_of_address(&self) -> Option<Turns> {
+        self.is_admitted().then(|| lock(&self.limit.admitted).turns.entry(self.network).or_default().clone())
+    }
+
     /// Keeps a spare connection open for a call of an operator or of monitoring.
     pub fn begin_operator_call(self: &Arc<Self>) -> SpareCallGuard {
         let mut state = lock(&self.state);
@@ -294,6 +302,7 @@ impl Drop for ConnectionPlace {
         }
         if own.count == 0 {
             admitted.by_network.remove(&self.network);
+            admitted.turns.remove(&self.network);
         }
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 /// that finds the queue full tries again only after a second.
 const BACKLOG: i32 = 1024;
 /// Number of new connections after which the other tasks run.
-const ACCEPTS_PER_TURN: u64 = crate::turns::BEGINNINGS_PER_TURN as u64;
+const ACCEPTS_PER_TURN: u64 = 8;
 /// Pause after the system has failed to accept a connection, for example because it has no more file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Bytes that the system holds for a client beside those on the wire. They count towards a container's memory.

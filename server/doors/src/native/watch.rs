@@ -34,13 +34,13 @@ const PROGRESS: u64 = 0;
 /// Implements the `Watch` service.
 pub struct WatchService {
     door: Arc<NativeDoor>,
-    turns: Arc<Turns>,
+    turns: Turns,
 }
 
 impl WatchService {
     /// Creates the service.
     pub fn new(door: Arc<NativeDoor>) -> Self {
-        Self { door, turns: Arc::default() }
+        Self { door, turns: Turns::default() }
     }
 }
 
@@ -71,7 +71,7 @@ impl outbox::DoorMessage for WatchStreamMessage {
     }
 }
 
-fn begin(door: Arc<NativeDoor>, turns: Arc<Turns>, incoming: Streaming<v1::WatchRequest>) -> WatchResponses {
+fn begin(door: Arc<NativeDoor>, turns: Turns, incoming: Streaming<v1::WatchRequest>) -> WatchResponses {
     let outbox = Arc::new(Outbox::new(door.limits().of_stream()));
     let conn = Arc::new(door.open_conn(outbox.clone()));
     let watches = Arc::new(WatchIds::new(door.limits().watches));
@@ -190,8 +190,8 @@ pub struct WatchResponses {
     /// Credit to return for the frames that were taken last.
     owed: usize,
     reader: AbortHandle,
-    turns: Arc<Turns>,
-    /// The wait for the turn of `ready`. It is a task, because the transport may stop polling, which must hold up nobody else.
+    turns: Turns,
+    /// The wait for the turn of `ready`. It is a task, because this one may be polled only after that turn is used up.
     turn: Option<JoinHandle<()>>,
 }
 
@@ -242,7 +242,7 @@ impl Stream for WatchResponses {
             if batch.watch_bytes >= LARGE_BATCH_BYTES {
                 let turns = self.turns.clone();
                 let bytes = batch.watch_bytes;
-                self.turn = Some(tokio::spawn(async move { turns.wait_with_bytes(bytes).await }));
+                self.turn = Some(tokio::spawn(async move { turns.wait(bytes).await }));
             }
         }
     }

@@ -17,7 +17,7 @@ use oarlock_base::net::NetStream;
 use oarlock_base::net::connection_limit::{ConnectionLimit, ConnectionPlace};
 use oarlock_base::net::listen::{Protocol, TransportSecurity, accept, prepare_client};
 use oarlock_base::net::remote::Remote;
-use oarlock_base::net::shutdown::ConnectionShutdown;
+use oarlock_base::net::shutdown::{ConnectionShutdown, ShutdownGuard};
 use oarlock_base::observe::counted::{ClientBytes, CountedStream};
 use oarlock_base::observe::log_rate_limit::LogRateLimit;
 use oarlock_base::tasks::Tasks;
@@ -234,25 +234,29 @@ async fn serve(
         begun = timeout(PATIENCE, Socket::detect(stream)) => begun??,
         () = closing.wait_for_begin() => None,
     };
+    let Some((socket, version)) = begun else { return Ok(()) };
+
     // A spare place lasts too briefly for a wait. A shutdown waits for the request, which has arrived.
-    if begun.is_some() && is_admitted {
-        let _busy = closing.guard();
-        port.newcomers.wait().await;
+    let busy = closing.guard();
+    if is_admitted {
+        port.newcomers.wait(0).await;
     }
-    match begun {
-        None => Ok(()),
-        Some((socket, version @ (HttpVersion::Http1 | HttpVersion::Tls))) => {
-            let why =
-                "it speaks TLS, and this address speaks clear text: write http:// in the place of https://";
-            if version == HttpVersion::Tls && port.refusals.is_time_for(why, from.ip()) {
-                warn!(port.logger, "a client cannot be served"; "address" => %from, "because" => why);
-            }
-            // Bytes that are not HTTP get an HTTP/1 error in plain text, which shows clients of TLS what is wrong.
-            serve_http1(socket, &services, port, closing).await
-        }
-        Some((socket, HttpVersion::Http2)) => {
-            Ok(h2::serve(socket, &services, port.streams, &port.room, closing).await?)
-        }
+    if version == HttpVersion::Http2 {
+        drop(busy);
+        return Ok(h2::serve(socket, &services, port.streams, &port.room, closing).await?);
+    }
+
+    // Bytes that are not HTTP get an HTTP/1 error in plain text, which shows clients of TLS what is wrong.
+    let why = "it speaks TLS, and this address speaks clear text: write http:// in the place of https://";
+    if version == HttpVersion::Tls && port.refusals.is_time_for(why, from.ip()) {
+        warn!(port.logger, "a client cannot be served"; "address" => %from, "because" => why);
+    }
+
+    // A client of HTTP/1 has a connection, and so a task, for each of its open requests.
+    let serving = pin!(serve_http1(socket, &services, port, closing, busy));
+    match ConnectionPlace::current().turns_of_address() {
+        Some(turns) => turns.run(serving).await,
+        None => serving.await,
     }
 }
 
@@ -261,12 +265,12 @@ async fn serve_http1(
     services: &Services,
     port: &ListenerContext,
     closing: &ConnectionShutdown,
+    busy: ShutdownGuard,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let (router, share) = (services.router.clone(), port.room.connection_budget(|| {}));
     let service = service_fn(move |request: Request<Incoming>| {
         router.clone().call(Metered::request(request, share.clone())).map_ok(ChargedBody::response)
     });
-    let busy = closing.guard();
     let mut builder = Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(PATIENCE);
     // A spare place is free again after one response, because thousands of connections may wait for it.

@@ -1,6 +1,7 @@
 //! Turns for responses that take long to build, on the threads that also serve keep-alives.
 
 use tokio::sync::Semaphore;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Completes when the caller may build a large response.
 ///
@@ -8,8 +9,12 @@ use tokio::sync::Semaphore;
 /// them. So the callers pass one by one, and the sockets and the core run in between.
 pub async fn wait_for_turn() {
     static TURN: Semaphore = Semaphore::const_new(1);
-    let _turn = TURN.acquire().await;
-    tokio::task::yield_now().await;
+    // This is a task, because the caller may have to wait for the turn of its own client, which must hold up nobody else.
+    let pass = tokio::spawn(async {
+        let _turn = TURN.acquire().await;
+        tokio::task::yield_now().await;
+    });
+    let _ = AbortOnDropHandle::new(pass).await;
 }
 
 #[cfg(test)]

@@ -24,6 +24,9 @@ use tower::Service;
 
 /// Memory of a stream that goes to the router: its tasks and its buffers.
 const STREAM_BYTES: usize = 32 << 10;
+/// A call that begins beside about so many others with a task takes turns until its end. A client's stream of keep-alives
+/// is usually older.
+const FREE_CALLS: usize = 8;
 
 /// Charges the memory of a new stream, or refuses the request.
 pub(super) fn admit(
@@ -55,20 +58,33 @@ pub(super) fn admit(
 }
 
 /// Serves one request through the router. With `is_stream`, the client may send any number of messages. If the client
-/// cancels the request, the router's work on it is dropped. With `turns`, it waits for one of them first.
-pub(super) async fn serve(
+/// cancels the request, the router's work on it is dropped. `turns` are those of the connection.
+pub(super) fn serve(
+    router: Router,
+    request: Request<RecvStream>,
+    respond: SendResponse<Bytes>,
+    is_stream: bool,
+    share: Arc<ConnectionBudget>,
+    charge: Charge,
+    turns: &Turns,
+) -> impl Future<Output = ()> + use<> {
+    // The calls are counted by their clones.
+    let takes_turns = turns.owner_count() > FREE_CALLS;
+    let turns = turns.clone();
+    async move {
+        let _charge = charge;
+        let call = pin!(call_router(router, request, respond, is_stream, share));
+        if takes_turns { turns.run(call).await } else { call.await }
+    }
+}
+
+async fn call_router(
     mut router: Router,
     mut request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
     is_stream: bool,
     share: Arc<ConnectionBudget>,
-    _charge: Charge,
-    turns: Option<Arc<Turns>>,
 ) {
-    if let Some(turns) = turns {
-        turns.wait().await;
-    }
-
     let length = content_length(&request);
     let meter = Meter::new(&mut request, is_stream, share);
     let incoming = |stream| BridgedBody { stream, length, data_done: false, taken: 0, meter };

@@ -21,7 +21,7 @@ use http::Request;
 use oarlock_base::ledger::{MemoryUse, SMALL_RESPONSE_BYTES};
 use oarlock_base::net::remote;
 use oarlock_base::net::shutdown::{ConnectionShutdown, ShutdownGuard};
-use oarlock_base::turns::{BEGINNINGS_PER_TURN, Turns};
+use oarlock_base::turns::Turns;
 use oarlock_node::core::request::{MemberRequest, Refusal, RequestClass, class_of};
 use oarlock_node::shell::handle::{Conn, Handle, MemberFreshness, ReplySink, needs_current_member};
 use slab::Slab;
@@ -126,8 +126,7 @@ where
         next_search: Box::pin(sleep(SEARCH_EVERY)),
         freshness: MemberFreshness::Current,
         slow: FuturesUnordered::new(),
-        spawned: 0,
-        turns: Arc::default(),
+        turns: Turns::default(),
         closing,
         closed: Some(Box::pin(oarlock_base::rare_event::wait(closing.wait_for_begin()))),
         busy: Some(closing.guard()),
@@ -186,9 +185,8 @@ struct Http2Connection<'s, S> {
     freshness: MemberFreshness,
     /// Requests that have not arrived completely, and calls that ask the node more than once.
     slow: FuturesUnordered<BoxFuture<'s, PendingResult<'s>>>,
-    /// Number of calls that have got a task in this poll. All but the first few wait for their `turns`.
-    spawned: usize,
-    turns: Arc<Turns>,
+    /// Turns of the calls that have a task of their own. Each has a clone.
+    turns: Turns,
     closing: &'s ConnectionShutdown,
     /// Signal to send the client elsewhere. `None` after it has come.
     closed: Option<BoxFuture<'static, ()>>,
@@ -228,7 +226,6 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
                 return Poll::Ready(Err(Http2Error::Silent));
             }
         }
-        self.spawned = 0;
         self.answer(context);
         loop {
             self.poll_slow(context);
@@ -378,9 +375,7 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
                 return;
             };
             let (router, share) = (self.services.router.clone(), self.share.clone());
-            self.spawned += 1;
-            let turns = (self.spawned > BEGINNINGS_PER_TURN).then(|| self.turns.clone());
-            let served = bridge::serve(router, request, respond, is_stream, share, charge, turns);
+            let served = bridge::serve(router, request, respond, is_stream, share, charge, &self.turns);
             tokio::spawn(remote::inherit_remote(ConnectionShutdown::finish(self.closing.guard(), served)));
             return;
         };
