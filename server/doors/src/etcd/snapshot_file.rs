@@ -32,7 +32,7 @@ pub(super) async fn chunks(
         let header = ResponseHeader { revision: to_i64(snapshot.revision().get()), ..header };
         let (hash, left) = (Context::new(&SHA256), snapshot.bytes());
         let mut parts = FileParts { hash, left, header: Some(header), version, outlet };
-        let mut rest = snapshots::split_into_chunks(snapshot, CHUNK_BYTES, &mut |chunk| parts.send(chunk))?;
+        let mut rest = outlet.split_into_chunks(snapshot, CHUNK_BYTES, &mut |chunk| parts.send(chunk))?;
         rest.resize(rest.len().next_multiple_of(SECTOR_BYTES), 0);
         // The size was an estimate until here. From now on it is exact.
         parts.left = rest.len() as u64;

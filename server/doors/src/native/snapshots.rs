@@ -34,7 +34,7 @@ pub async fn chunks(
         };
         outlet.send(SnapshotChunk { info: Some(info), ..SnapshotChunk::default() })?;
         let rest =
-            snapshots::split_into_chunks(snapshot, CHUNK_BYTES, &mut |chunk| outlet.send(checked(chunk)))?;
+            outlet.split_into_chunks(snapshot, CHUNK_BYTES, &mut |chunk| outlet.send(checked(chunk)))?;
         if rest.is_empty() { Ok(()) } else { outlet.send(checked(rest.into())) }
     })
     .await

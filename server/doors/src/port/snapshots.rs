@@ -48,9 +48,29 @@ impl<M> SnapshotSender<M> {
     /// # Errors
     /// Fails if the client is gone.
     pub fn send(&self, message: M) -> io::Result<()> {
-        let gone = |_| io::Error::new(io::ErrorKind::BrokenPipe, "the client is gone");
-        self.0.blocking_send(Ok(message)).map_err(gone)
+        self.0.blocking_send(Ok(message)).map_err(|_| client_gone())
     }
+
+    /// Cuts a snapshot into chunks of `chunk_bytes`. `send` gets each full chunk, and the rest is returned.
+    ///
+    /// # Errors
+    /// Fails if the disk or `send` does, or if the client is gone.
+    pub fn split_into_chunks(
+        &self,
+        snapshot: &dyn StateSnapshot,
+        chunk_bytes: usize,
+        send: &mut dyn FnMut(Bytes) -> io::Result<()>,
+    ) -> io::Result<Vec<u8>> {
+        let is_client_gone = &|| self.0.is_closed();
+        let mut chunker =
+            Chunker { buffer: Vec::with_capacity(chunk_bytes), chunk_bytes, send, is_client_gone };
+        snapshot.write_to(&mut chunker)?;
+        Ok(chunker.buffer)
+    }
+}
+
+fn client_gone() -> io::Error {
+    io::Error::new(io::ErrorKind::BrokenPipe, "the client is gone")
 }
 
 /// Takes a snapshot, and streams the messages that `write` makes from it. At most `waiting` messages wait for a slow
@@ -77,24 +97,11 @@ pub async fn messages<M: Send + 'static>(
     Ok(ReceiverStream::new(receiver))
 }
 
-/// Cuts a snapshot into chunks of `chunk_bytes`. `send` gets each full chunk, and the rest is returned.
-///
-/// # Errors
-/// Fails if the disk or `send` does.
-pub fn split_into_chunks(
-    snapshot: &dyn StateSnapshot,
-    chunk_bytes: usize,
-    send: &mut dyn FnMut(Bytes) -> io::Result<()>,
-) -> io::Result<Vec<u8>> {
-    let mut chunker = Chunker { buffer: Vec::with_capacity(chunk_bytes), chunk_bytes, send };
-    snapshot.write_to(&mut chunker)?;
-    Ok(chunker.buffer)
-}
-
 struct Chunker<'a> {
     buffer: Vec<u8>,
     chunk_bytes: usize,
     send: &'a mut dyn FnMut(Bytes) -> io::Result<()>,
+    is_client_gone: &'a dyn Fn() -> bool,
 }
 
 impl Write for Chunker<'_> {
@@ -108,9 +115,9 @@ impl Write for Chunker<'_> {
         Ok(taken)
     }
 
-    /// Sends nothing, because only the last chunk may be shorter than the others.
+    /// Sends nothing, because only the last chunk may be shorter than the others. Fails if the client is gone.
     fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        if (self.is_client_gone)() { Err(client_gone()) } else { Ok(()) }
     }
 }
 

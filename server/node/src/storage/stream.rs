@@ -91,6 +91,10 @@ impl<'a> StreamWriter<'a> {
     /// Writes the end frame and flushes the output.
     pub(super) fn end(mut self) -> Result<(), StreamError> {
         self.frame(&[END_FRAME])?;
+        self.flush()
+    }
+
+    pub(super) fn flush(&mut self) -> Result<(), StreamError> {
         self.out.flush().map_err(|source| StreamError::Io { action: "write", source })
     }
 

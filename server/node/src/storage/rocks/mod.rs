@@ -126,6 +126,16 @@ impl RocksBase {
         Self::open_with(&database_options(options), path, options, |_| {})
     }
 
+    /// Opens a short-lived copy of a store. With automatic compactions, it would repeat those that the original has due.
+    ///
+    /// # Errors
+    /// Errors of RocksDB.
+    pub fn open_without_compactions(path: &Path, options: &RocksOptions) -> StorageResult<Self> {
+        Self::open_with(&database_options(options), path, options, |family| {
+            family.set_disable_auto_compactions(true)
+        })
+    }
+
     /// Returns whether there is a store in `path`.
     ///
     /// # Errors

@@ -18,11 +18,13 @@ const DATA: u8 = b'D';
 const SILENCE_MAX: Duration = Duration::from_millis(200);
 
 impl SnapshotReader {
-    /// Writes the whole snapshot to `out`.
+    /// Writes the whole snapshot to `out`. Flushes it between steps that write nothing, so that the work ends as soon as
+    /// its reader is gone.
     ///
     /// # Errors
     /// Writing to `out` failed, or the snapshot is damaged. The output then lacks its end.
     pub fn export(&self, out: &mut dyn Write) -> Result<(), StreamError> {
+        out.flush().map_err(|source| StreamError::Io { action: "write", source })?;
         let clean = catch_damage(|| CopyWithoutSecrets::of(self)).and_then(|made| made);
         // RocksDB does not say why it cannot rewrite a table, so the verification looks for the cause.
         let clean = clean.map_err(|error| self.verify(|| true).err().unwrap_or(error))?;
@@ -35,6 +37,8 @@ impl SnapshotReader {
             if last_write.elapsed() >= SILENCE_MAX {
                 written = export.write_chunk();
                 last_write = Instant::now();
+            } else if let Err(error) = export.writer.flush() {
+                written = Err(error);
             }
             written.is_ok()
         })?;

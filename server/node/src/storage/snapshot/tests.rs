@@ -386,6 +386,37 @@ fn a_saved_snapshot_holds_no_key_of_tokens() {
     assert!(machine.auth().enabled && machine.auth().secret == AuthSecret::default());
 }
 
+/// An output whose reader leaves after some flushes.
+struct AbandonedOutput {
+    flushes_left: usize,
+    bytes: usize,
+}
+
+impl std::io::Write for AbandonedOutput {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.bytes += bytes.len();
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        self.flushes_left = self.flushes_left.checked_sub(1).ok_or(std::io::ErrorKind::BrokenPipe)?;
+        Ok(())
+    }
+}
+
+#[test]
+fn an_export_ends_early_if_its_reader_is_gone() {
+    let member = MemberDirectory::with_state(9);
+    let size_bytes = member.take(9).size_bytes() as usize;
+    let written = |flushes_left| {
+        let mut out = AbandonedOutput { flushes_left, bytes: 0 };
+        member.snapshots.reader(9).expect("reader").export(&mut out).expect_err("nobody reads");
+        out.bytes
+    };
+    assert_eq!(written(0), 0);
+    assert!(written(1) < size_bytes, "the verification did not notice it");
+}
+
 #[test]
 fn a_saved_snapshot_restores_and_damage_is_refused() {
     let sender = MemberDirectory::with_state(9);

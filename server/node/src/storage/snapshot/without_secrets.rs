@@ -75,7 +75,7 @@ fn link(original: &SnapshotReader, into: &Path) -> StorageResult<()> {
 
 /// Removes the secrets from the store in `linked`, and writes the result to `state`. Returns false if there are none.
 fn remove_secrets(linked: &Path, state: &Path) -> StorageResult<bool> {
-    let base = Arc::new(RocksBase::open(linked, &OPTIONS)?);
+    let base = Arc::new(RocksBase::open_without_compactions(linked, &OPTIONS)?);
     if base.get(keys::AUTH_SETTINGS)?.is_none() {
         return Ok(false);
     }
