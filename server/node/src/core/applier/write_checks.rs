@@ -115,12 +115,15 @@ impl Applier {
         }
 
         let Proposal { caller, command, .. } = &write.proposal;
-        if self.scan_ahead.is_none()
-            && let Some(range) = self.machine.range_to_scan(command)
+        // A client repeats a write that takes long. The repetition must wait for the scan, too, or it would cut that short.
+        if let Some(range) = self.machine.range_to_scan(command)
+            && self.scan_ahead.as_ref().is_none_or(|ahead| ahead.scan.range() == range)
             && self.machine.permits(&self.store, caller, RequiredAccess::WriteKeys(range)).is_ok()
         {
-            self.to_driver.push(ToDriver::AnnounceRemoval(range.clone()));
-            self.expect_removal(range.clone());
+            if self.scan_ahead.is_none() {
+                self.to_driver.push(ToDriver::AnnounceRemoval(range.clone()));
+                self.expect_removal(range.clone());
+            }
             return Some(WriteCheck::Scanning(range.clone()));
         }
         self.count_of_removed_keys(write).map(WriteCheck::Counting)

@@ -206,6 +206,27 @@ fn a_delete_with_a_condition_a_guard_and_an_idempotency_key_is_scanned_too() {
 }
 
 #[test]
+fn a_repetition_of_a_delete_waits_for_the_running_scan() {
+    let steps_until_applied = |is_repeated: bool| {
+        let mut cluster = cluster();
+        let once = IdempotencyKey { key: "once".into(), retain_ms: 60_000, not_after_ms: 0, checksum: 0 };
+        let write = WriteRequest { idempotency: Some(once), ..deletion(Vec::new()) };
+        begin_scans_ahead(&mut cluster, write.clone());
+        if is_repeated {
+            cluster.ask(2, CLIENT + 1, MemberRequest::Write(write));
+        }
+
+        let mut steps = 0;
+        while members_that_scan(&cluster) == 3 {
+            cluster.step();
+            steps += 1;
+        }
+        steps
+    };
+    assert!(steps_until_applied(true) >= steps_until_applied(false), "the repetition has cut the scan short");
+}
+
+#[test]
 fn a_scan_whose_write_never_comes_is_dropped() {
     let mut cluster = cluster();
     begin_scans_ahead(&mut cluster, deletion(Vec::new()));
