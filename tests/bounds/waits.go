@@ -78,10 +78,15 @@ type heavyRequest struct {
 // zero unless the request changes or compares more than 10,000 records, or more than 1,000 locks or shards.
 func (r heavyRequest) publishedWait() time.Duration {
 	const recordsMax, objectsMax = 10_000, 1_000
+	sessionKeysInTenth := 10_000
+	if scaled(r.sessionKeys) > 100_000 {
+		sessionKeysInTenth = 5_000
+	}
+
 	var wait time.Duration
 	for _, part := range []struct{ count, ordinaryMax, inTenthOfSecond int }{
 		{r.deletedKeys, recordsMax, 150_000},
-		{r.sessionKeys, recordsMax, 10_000},
+		{r.sessionKeys, recordsMax, sessionKeysInTenth},
 		{r.comparedKeys, recordsMax, 50_000},
 		{r.locks, objectsMax, 1_000},
 		{r.shards, objectsMax, 2_000},
