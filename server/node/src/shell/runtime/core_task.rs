@@ -86,6 +86,8 @@ impl InputWaiter {
         })
         .await;
 
+        // A wake-up from another thread during the next round would cut its yield short, before the sockets are read.
+        self.waker.take();
         if !has_waited || self.busy >= BUSY_MAX {
             self.busy = Duration::ZERO;
             yield_now().await;
@@ -154,6 +156,28 @@ mod tests {
                 std::thread::sleep(BUSY_MAX);
             }
             assert!(served.is_finished());
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn sockets_are_served_while_a_message_arrives_during_each_round() {
+        let mailbox = Mailbox::new(MailboxLimits::default());
+        let mut waiter = InputWaiter::new(&mailbox);
+        completes(async move {
+            let mut served = None;
+            mailbox.put_own(CoreInput::Tick);
+            for round in 0..8 {
+                waiter.wait(&mailbox, Instant::now() + NEVER).await;
+                assert_eq!(mailbox.take(MailboxBatch::default(), 0).own.len(), 1);
+                mailbox.put_own(CoreInput::Tick);
+
+                if round == 2 {
+                    let (socket, other_end) = tokio::net::UnixStream::pair().expect("two sockets");
+                    served = Some((tokio::spawn(async move { socket.writable().await }), other_end));
+                }
+            }
+            assert!(served.is_some_and(|(task, _)| task.is_finished()));
         })
         .await;
     }
