@@ -21,18 +21,23 @@ impl Machine {
         entry: &LogEntry,
         scanned: Option<RemovalScan>,
     ) -> (AppliedEntry, Option<ClearedSpan>) {
-        let proposals = match &entry.body {
-            EntryBody::Proposals { proposals, .. } => &proposals[..],
-            EntryBody::Empty | EntryBody::Membership(_) => &[],
-        };
-        let ranges: Vec<&KeyRange> =
-            proposals.iter().filter_map(|proposal| self.range_to_scan(&proposal.command)).collect();
+        let ranges = self.ranges_to_scan(entry);
         let scan = scanned
             .filter(|scan| ranges.contains(&scan.range()))
             .or_else(|| ranges.first().map(|&range| RemovalScan::new(range.clone())));
         let execution = self.execute_entry(view, entry, scan);
         let cleared = execution.overlay.cleared().cloned();
         (self.finish(execution), cleared)
+    }
+
+    /// Returns false if [`apply_large`](Self::apply_large) certainly returns no span for this entry.
+    pub fn may_clear_span(&self, entry: &LogEntry) -> bool {
+        !self.ranges_to_scan(entry).is_empty()
+    }
+
+    fn ranges_to_scan<'e>(&self, entry: &'e LogEntry) -> Vec<&'e KeyRange> {
+        let EntryBody::Proposals { proposals, .. } = &entry.body else { return Vec::new() };
+        proposals.iter().filter_map(|proposal| self.range_to_scan(&proposal.command)).collect()
     }
 
     /// Returns the range of a command whose removal a scan would shorten.

@@ -62,10 +62,16 @@ impl Applier {
 
     /// Starts to apply the waiting entry, unless a flush of the state prevents it.
     pub(super) fn begin_heavy_entry(&mut self) {
-        if !matches!(self.heavy_entry, HeavyEntry::Waiting(_)) || self.installing {
+        let HeavyEntry::Waiting(entry) = &self.heavy_entry else { return };
+        if self.installing {
             return;
         }
-        let Some((store, flush)) = self.store.branch() else { return };
+
+        // Only an empty overlay can clear a span, so such an entry needs a flush of the recent records.
+        let copy = if self.machine.may_clear_span(entry) { None } else { self.store.branch_without_flush() };
+        let Some((store, flush)) = copy.map(|store| (store, None)).or_else(|| self.store.branch()) else {
+            return;
+        };
         if let HeavyEntry::Waiting(entry) = std::mem::take(&mut self.heavy_entry) {
             self.queue_flush(flush);
             self.heavy_entry = HeavyEntry::Running;

@@ -14,27 +14,44 @@ use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+/// Number of recent records and events that can be copied within a round.
+const COPIED_RECORDS_MAX: usize = 1 << 16;
+
 impl StateStore {
     /// Creates a branch, which can be written on another thread and then passed to [`adopt`](Self::adopt). Until
     /// then, this store can be read, but must not be written. Returns `None` while a running flush prevents it; try
     /// again after the flush. The returned job is like that of [`freeze_now`](Self::freeze_now).
     pub fn branch(&mut self) -> Option<(Self, Option<FlushJob>)> {
         let job = if self.active.len() > 0 { Some(self.freeze_now()?) } else { None };
-        let branch = Self {
+        Some((self.branch_with(Overlay::default()), job))
+    }
+
+    /// Creates a [branch](Self::branch) with a copy of the recent records, so it neither waits for a flush nor causes one.
+    /// Its entry must not clear a span. Returns `None` if there is too much to copy.
+    pub fn branch_without_flush(&mut self) -> Option<Self> {
+        if self.active.len() > COPIED_RECORDS_MAX || self.active.bytes() >= self.options.freeze_bytes {
+            return None;
+        }
+        self.copied_records = Some(self.active.len());
+        Some(self.branch_with(self.active.clone()))
+    }
+
+    fn branch_with(&self, active: Overlay) -> Self {
+        Self {
             base: Arc::clone(&self.base),
             options: self.options,
-            active: Overlay::default(),
+            active,
             active_order: RefCell::default(),
             frozen: Arc::clone(&self.frozen),
             frozen_order: RefCell::default(),
             flushing: self.flushing,
+            copied_records: None,
             cache: RefCell::new(ReadCache::new(self.options.cache_bytes)),
             scan_cache: ScanCache::new(0),
             tombstone_spans: self.tombstone_spans.clone(),
             applied: self.applied,
             durable_applied: self.durable_applied,
-        };
-        Some((branch, job))
+        }
     }
 
     /// Writes the changes of the only entry of a branch, as [`apply_large`](oarlock_state::Machine::apply_large) returns
@@ -82,13 +99,20 @@ impl StateStore {
     /// # Panics
     /// This store was written since the branch was created.
     pub fn adopt(&mut self, branch: Self) -> DeferredDrop {
-        assert_eq!(self.active.len(), 0, "a state that somebody else goes on with was written");
+        let records_at_branch = self.copied_records.take().unwrap_or(0);
+        assert_eq!(
+            self.active.len(),
+            records_at_branch,
+            "a state that somebody else goes on with was written"
+        );
         let Self { active, active_order, frozen, frozen_order, cache, tombstone_spans, applied, .. } = branch;
         assert!(applied >= self.applied, "entry {applied} is applied after entry {}", self.applied);
-        (self.active, self.active_order, self.applied) = (active, active_order, applied);
+        let old_active = std::mem::replace(&mut self.active, active);
+        let old_order = std::mem::replace(&mut self.active_order, active_order);
+        self.applied = applied;
         self.tombstone_spans = tombstone_spans;
         // The branch's cache has the current values, the old one does not.
         let cache = self.cache.replace(cache.into_inner());
-        Box::new((frozen, frozen_order, cache))
+        Box::new((old_active, old_order, frozen, frozen_order, cache))
     }
 }

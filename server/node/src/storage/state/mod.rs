@@ -97,6 +97,8 @@ pub struct StateStore {
     frozen: Arc<Overlay>,
     frozen_order: RefCell<KeyOrder>,
     flushing: bool,
+    /// Number of the records in `active` while a branch has a copy of them.
+    copied_records: Option<usize>,
     /// Current values from any layer.
     cache: RefCell<ReadCache>,
     scan_cache: ScanCache,
@@ -189,6 +191,7 @@ impl StateStore {
             frozen: Arc::default(),
             frozen_order: RefCell::default(),
             flushing: false,
+            copied_records: None,
             cache: RefCell::new(ReadCache::new(options.cache_bytes)),
             scan_cache: ScanCache::new(options.scan_cache_bytes),
             tombstone_spans: RefCell::default(),
@@ -257,8 +260,12 @@ impl StateStore {
         if due { self.freeze_now() } else { None }
     }
 
-    /// Begins a flush of everything written so far, unless one is running or everything is durable.
+    /// Begins a flush of everything written so far, unless one is running, everything is durable, or a branch has a copy.
     pub fn freeze_now(&mut self) -> Option<FlushJob> {
+        // The copy takes its new keys for absent on disk, so it would not write their removal.
+        if self.copied_records.is_some() {
+            return None;
+        }
         if self.flushing || (self.active.len() == 0 && self.applied == self.durable_applied) {
             return None;
         }

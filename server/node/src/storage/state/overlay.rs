@@ -23,7 +23,7 @@ const REBUILD_RECORDS: usize = 1_024;
 ///
 /// Most records are read again by key, and rarely scanned before they are on disk. So they are in a hash map, and a
 /// separate [`KeyOrder`] is only updated when a scan needs it. History is stored as the events that it follows from.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Overlay {
     /// Records by full key, in the order of their first write.
     records: IndexMap<Bytes, OverlayRecord, RandomState>,
@@ -49,7 +49,7 @@ pub(super) struct Overlay {
 }
 
 /// A record in an overlay.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct OverlayRecord {
     /// `None` is a tombstone, which hides the value of the layers below.
     value: Option<Bytes>,

@@ -431,6 +431,27 @@ fn a_branch_goes_on_while_the_state_is_read_as_it_was() {
 }
 
 #[test]
+fn a_branch_with_a_copy_needs_no_flush_and_its_removals_reach_the_disk() {
+    let base = Arc::new(MemoryBase::new());
+    let mut store = StateStore::open(base.clone(), StateOptions::default()).expect("open");
+    store.write(vec![mutation("old", Some("1"))], 1);
+    let running = store.freeze_now().expect("a flush");
+    store.write(vec![Mutation { creates: true, ..mutation("new", Some("2")) }], 2);
+
+    let mut branch = store.branch_without_flush().expect("there is little to copy");
+    branch.write(vec![mutation("new", None), mutation("old", None), mutation("last", Some("3"))], 3);
+    drop(store.flushed(running.run().expect("flush")));
+    assert!(store.freeze_now().is_none(), "the new key would stay on the disk");
+    assert_eq!([store.get(b"new"), branch.get(b"new")], [Some(Bytes::from("2")), None]);
+
+    drop(store.adopt(branch));
+    let job = store.freeze_now().expect("flushes go on");
+    drop(store.flushed(job.run().expect("flush")));
+    let reopened = StateStore::open(base, StateOptions::default()).expect("open");
+    assert_eq!(records(&reopened, b"a", b"z", false, usize::MAX), [("last".into(), "3".into())]);
+}
+
+#[test]
 fn a_branch_can_write_into_a_tombstone_span() {
     let mut store = StateStore::open(Arc::new(MemoryBase::new()), options()).expect("open");
     let key = |number: u64| format!("k{number}");

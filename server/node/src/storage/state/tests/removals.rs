@@ -15,13 +15,16 @@ use oarlock_types::{
 fn a_scan_removes_a_range_as_its_single_keys_would_be() {
     let mut cleared = ClearedCounts::default();
     (0..80).for_each(|seed| RemovalRun::new(seed).run(&mut cleared));
-    let ClearedCounts { all, beside_other_changes, with_written_keys } = cleared;
+    let ClearedCounts { all, beside_other_changes, with_written_keys, copies } = cleared;
+    assert!(copies > 30, "{cleared:?}");
     assert!(all > 250 && beside_other_changes > 30 && with_written_keys > 80, "{cleared:?}");
 }
 
 /// Numbers of the ranges that a scan has cleared.
 #[derive(Debug, Default)]
 struct ClearedCounts {
+    /// Heavy entries that could clear nothing, and got a copy of the recent records.
+    copies: usize,
     all: usize,
     /// The same transaction has changed other keys.
     beside_other_changes: usize,
@@ -197,9 +200,15 @@ impl RemovalRun {
         self.map.take(&expected);
         let mut branch = None;
         let (applied, cleared) = if is_heavy {
-            self.finish_flush();
-            let (store, flush) = self.store.branch().expect("no flush is in the way");
-            self.flush = flush;
+            let copy =
+                if self.scanning.may_clear_span(&entry) { None } else { self.store.branch_without_flush() };
+            counts.copies += usize::from(copy.is_some());
+            let store = copy.unwrap_or_else(|| {
+                self.finish_flush();
+                let (store, flush) = self.store.branch().expect("no flush is in the way");
+                self.flush = flush;
+                store
+            });
             self.scanning.apply_large(branch.insert(store), &entry, self.scan.take())
         } else {
             (self.scanning.apply(&self.store, &entry), None)
