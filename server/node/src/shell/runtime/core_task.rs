@@ -103,10 +103,20 @@ mod tests {
     use crate::shell::mailbox::{MailboxBatch, MailboxLimits};
     use futures::FutureExt;
     use oarlock_wait::{NEVER, finished};
+    use std::io::Write;
 
     /// Runs `waiting` in a task of its own, so that the timeout cannot make up for a lost wake-up.
     async fn completes(waiting: impl Future<Output = ()> + Send + 'static) {
         finished("the task is woken", tokio::spawn(waiting)).await.expect("no panic");
+    }
+
+    /// Starts a task that ends when the runtime has looked at its sockets. A new socket would be writable without that.
+    fn serve_a_socket() -> tokio::task::JoinHandle<()> {
+        let (socket, mut other_end) = std::os::unix::net::UnixStream::pair().expect("two sockets");
+        socket.set_nonblocking(true).expect("a socket");
+        let socket = tokio::net::UnixStream::from_std(socket).expect("a runtime");
+        other_end.write_all(b"message").expect("there is room");
+        tokio::spawn(async move { socket.readable().await.expect("the message is there") })
     }
 
     #[tokio::test]
@@ -146,8 +156,7 @@ mod tests {
         let mailbox = Arc::new(Mailbox::new(MailboxLimits::default()));
         let mut waiter = InputWaiter::new(&mailbox);
         completes(async move {
-            let (socket, _other_end) = tokio::net::UnixStream::pair().expect("two sockets");
-            let served = tokio::spawn(async move { socket.writable().await });
+            let served = serve_a_socket();
             for _ in 0..4 {
                 let sender = mailbox.clone();
                 tokio::spawn(async move { sender.put_own(CoreInput::Tick) });
@@ -173,11 +182,10 @@ mod tests {
                 mailbox.put_own(CoreInput::Tick);
 
                 if round == 2 {
-                    let (socket, other_end) = tokio::net::UnixStream::pair().expect("two sockets");
-                    served = Some((tokio::spawn(async move { socket.writable().await }), other_end));
+                    served = Some(serve_a_socket());
                 }
             }
-            assert!(served.is_some_and(|(task, _)| task.is_finished()));
+            assert!(served.is_some_and(|task| task.is_finished()));
         })
         .await;
     }
