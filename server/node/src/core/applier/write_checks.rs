@@ -13,6 +13,7 @@ use crate::storage::table_damage::catch_damage;
 use oarlock_state::auth::RequiredAccess;
 use oarlock_state::machine::range_delete::RangeDeleteCheck;
 use oarlock_state::{Mutation, RemovalScan};
+use oarlock_types::auth::AuthOp;
 use oarlock_types::command::KeyRange;
 use oarlock_types::event::Keyspace;
 use oarlock_types::pool::PoolOp;
@@ -220,6 +221,8 @@ fn may_be_dropped(proposal: &Proposal, origin: Origin) -> bool {
         // A client that is shutting down may not wait for these, and its shards should still move on.
         Command::Pool(PoolOp::Leave { .. } | PoolOp::Depart { .. } | PoolOp::Release { .. }) => false,
         Command::Pool(_) => proposal.request.is_none(),
+        // This visits all users.
+        Command::Auth(AuthOp::DeleteRole { .. }) => proposal.request.is_none(),
         // Nobody would use the session.
         Command::OpenSession(_) => proposal.request.is_none(),
         _ => false,

@@ -4,6 +4,7 @@ use super::cluster::{SimulatedCluster, put, put_all, range, refusal};
 use crate::core::client_room::ClientRoom;
 use crate::core::options::CoreOptions;
 use crate::core::request::{Certainty, Consistency, MemberRequest, Origin, Refusal, WriteRequest};
+use oarlock_types::auth::AuthOp;
 use oarlock_types::command::{KeyRange, KvOp, KvTxn, OpenSession, RangeQuery};
 use oarlock_types::pool::PoolOp;
 use oarlock_types::tree::acl::Identities;
@@ -76,7 +77,9 @@ fn cancelled_requests_are_not_executed() {
     let op = TreeOp::Multi(vec![TreeOp::Delete { path: "/gone".into(), version: ANY_VERSION }; 100]);
     let multi = Command::ZooKeeper(ZooKeeperOp::Write { identities: Identities::default(), op });
     let pool = Command::Pool(PoolOp::Delete { pool: "pool".into(), force: true });
-    let writes = [delete(0), multi, pool].map(|command| MemberRequest::Write(WriteRequest::of(command)));
+    let role = Command::Auth(AuthOp::DeleteRole { name: "role".to_owned() });
+    let writes =
+        [delete(0), multi, pool, role].map(|command| MemberRequest::Write(WriteRequest::of(command)));
     for request in writes.into_iter().chain([list()]) {
         let origin = cluster.ask(1, GONE, request);
         cluster.settle();
