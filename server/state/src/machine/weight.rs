@@ -7,6 +7,7 @@
 use crate::machine::read_limit::{LimitedView, ReadAmount};
 use crate::machine::subjects::SubjectOp;
 use crate::machine::write_weight::WriteWeighing;
+use crate::machine::write_weight::sizes::ZNODE_COST;
 use crate::machine::{AppliedEntry, Machine};
 use crate::pool;
 use crate::quota::Quotas;
@@ -74,7 +75,7 @@ impl Machine {
             weight.plain += 1 + operations(command);
             // Only the size of the request limits the operations of a ZooKeeper client, and the changes of etcd.
             if let Command::ZooKeeper(ZooKeeperOp::Write { op: TreeOp::Multi(ops), .. }) = command {
-                weight.walked += ops.len();
+                weight.walked += ops.iter().map(znode_cost).sum::<usize>();
             }
             if let Command::EtcdMove(op) = command {
                 weight.walked += op.weight();
@@ -92,6 +93,11 @@ impl Machine {
         }
         weight
     }
+}
+
+/// Returns the cost of an operation in a multi.
+fn znode_cost(op: &TreeOp) -> usize {
+    if matches!(op, TreeOp::Create(_) | TreeOp::Delete { .. }) { ZNODE_COST } else { 1 }
 }
 
 /// Counts the operations of a command.
@@ -139,6 +145,22 @@ mod tests {
             term: Term(1),
             body: EntryBody::Proposals { stamp: EntryStamp::single(1), proposals },
         }
+    }
+
+    #[test]
+    fn a_multi_that_removes_znodes_weighs_more_than_one_that_checks_them() {
+        let view = MemoryView::default();
+        let machine = Machine::load(&view).expect("an empty view is a fresh machine");
+        let walked = |op: TreeOp| {
+            let mut entry = entry(Index(1), [KvTxn::default()]);
+            let EntryBody::Proposals { proposals, .. } = &mut entry.body else { unreachable!() };
+            let op = TreeOp::Multi(vec![op; 100]);
+            proposals[0].command =
+                Command::ZooKeeper(ZooKeeperOp::Write { identities: Default::default(), op });
+            machine.weigh(&view, &entry, usize::MAX).walked
+        };
+        assert_eq!(walked(TreeOp::Check { path: "/a".into(), version: 0 }), 100);
+        assert_eq!(walked(TreeOp::Delete { path: "/a".into(), version: 0 }), 100 * ZNODE_COST);
     }
 
     #[test]

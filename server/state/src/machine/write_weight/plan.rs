@@ -1,6 +1,7 @@
 //! The records that a command touches, as a list of steps. Making the list reads nothing.
 
-use super::{WriteWeight, sizes};
+use super::WriteWeight;
+use super::sizes::{self, ZNODE_COST};
 use crate::keys::{self, Space, StoredSpan};
 use crate::kv::range::RangeRead;
 use crate::kv::removal_scan::RemovalScan;
@@ -335,9 +336,16 @@ impl<'c> WeighingPlan<'c> {
             TreeOp::Multi(ops) => return ops.iter().for_each(|op| self.tree(op)),
             TreeOp::Create(create) => {
                 let reply_bytes = ZNODE_RESULT_BYTES + create.path.len();
-                return self.known(WriteWeight { cost: 1, reply_bytes, ..sizes::znode(&create.path) });
+                return self.known(WriteWeight {
+                    cost: ZNODE_COST,
+                    reply_bytes,
+                    ..sizes::znode(&create.path)
+                });
             }
-            TreeOp::Delete { path, .. } | TreeOp::DeleteIdle { path, .. } => (path, sizes::znode(path)),
+            // The step that visits the znode adds its own cost.
+            TreeOp::Delete { path, .. } | TreeOp::DeleteIdle { path, .. } => {
+                (path, WriteWeight { cost: ZNODE_COST - 1, ..sizes::znode(path) })
+            }
             TreeOp::SetAcl { path, .. } | TreeOp::SetData { path, .. } => (path, sizes::znode_change(path)),
             TreeOp::Restore(restore) => (&restore.path, sizes::znode(&restore.path)),
             TreeOp::Check { path, .. } => (path, sizes::memory(ZNODE_RESULT_BYTES)),

@@ -14,6 +14,8 @@ const CHANGE_BYTES: usize = 260;
 pub(in crate::machine) const CLAIM_COST: usize = 12;
 /// Number of records that a change of a shard visits.
 pub(in crate::machine) const SHARD_COST: usize = 3;
+/// Number of records that adding or removing a znode visits.
+pub(in crate::machine) const ZNODE_COST: usize = 3;
 
 /// Returns the weight of some memory.
 pub(super) fn memory(memory_bytes: usize) -> WriteWeight {
