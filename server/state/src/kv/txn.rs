@@ -32,24 +32,13 @@ pub(crate) fn execute(
 ) -> Result<TxnReply, Rejection> {
     validate::check(txn, overlay.counters.level)?;
     let mut run = TxnExecution::prepare(overlay, ReadableRevisions::of_overlay(overlay), txn)?;
-    overlay.with_read_ahead(sorted_puts(&txn.then), |overlay| {
-        run.branch(txn, &mut |op, bytes_left| {
-            match scan.take_if(|scan| RemovalScan::range_of_operation(op) == Some(scan.range())) {
-                // The validation has made sure that no other operation writes in the range.
-                Some(scan) => Ok(KvOpReply::Delete { deleted: scan.execute(overlay)?, previous: Vec::new() }),
-                None => execute_op(overlay, op, bytes_left),
-            }
-        })
+    run.branch(txn, &mut |op, bytes_left| {
+        match scan.take_if(|scan| RemovalScan::range_of_operation(op) == Some(scan.range())) {
+            // The validation has made sure that no other operation writes in the range.
+            Some(scan) => Ok(KvOpReply::Delete { deleted: scan.execute(overlay)?, previous: Vec::new() }),
+            None => execute_op(overlay, op, bytes_left),
+        }
     })
-}
-
-/// Counts the operations of a bulk load, which only puts keys in ascending order. Other branches count as one at most.
-fn sorted_puts(branch: &[KvOp]) -> usize {
-    let ascends = |one: &KvOp, next: &KvOp| match (one, next) {
-        (KvOp::Put(one), KvOp::Put(next)) => one.key < next.key,
-        _ => false,
-    };
-    if branch.is_sorted_by(ascends) { branch.len() } else { 0 }
 }
 
 /// A reply in which the records of the reads are missing, and the queries that read these records, in order.

@@ -1,8 +1,8 @@
 //! A view that serves lookups of ascending keys from short scans.
 //!
 //! The end of a session looks up several records for each of its keys, znodes and locks, in the order of their names.
-//! A sorted bulk load does the same for its keys. On disk, a lookup searches every table and passes through the read
-//! cache, so it costs ten times as much as the next record of a scan.
+//! On disk, a lookup searches every table and passes through the read cache, so it costs ten times as much as the next
+//! record of a scan.
 //!
 //! The wanted records may also lie far apart, or between large ones. So each stream of lookups pays for its scans with
 //! the lookups that they have saved, and reads single records while it cannot.

@@ -218,22 +218,6 @@ fn the_claims_of_a_session_are_listed_with_few_seeks() {
 }
 
 #[test]
-fn a_sorted_bulk_load_needs_few_seeks_for_new_and_for_old_keys() {
-    let (mut machine, mut stored) = open_session();
-    // The second load overwrites every other key, and the third all of them.
-    for step in [2, 1, 1] {
-        let put = |number| KvOp::Put(KvPut { key: format!("{number:04}").into(), ..KvPut::default() });
-        let load = KvTxn { then: (0..NAMES).step_by(step).map(put).collect(), ..KvTxn::default() };
-        stored.seeks.set(0);
-        assert_eq!(run(&mut machine, &mut stored, [Command::Txn(load)].into_iter()), NAMES / step);
-        assert!(stored.seeks.get() < NAMES / 10, "{} seeks", stored.seeks.get());
-        assert_eq!(machine.check(&stored.view), Ok(()));
-    }
-    let version = |key: &[u8]| crate::kv::head(&stored.view, key).map(|record| record.version);
-    assert_eq!([version(b"0998"), version(b"0999")], [Some(3), Some(2)]);
-}
-
-#[test]
 fn the_end_of_a_session_and_its_weighing_need_few_seeks() {
     // The weighing of a lock scans for its claims, which may be many.
     let kinds = [(put as fn(Bytes) -> Command, 1, 0), (create, 2, 0), (acquire, 1, NAMES)];

@@ -329,13 +329,12 @@ impl<'v> EntryOverlay<'v> {
     }
 
     /// Runs `work`, which looks up the records of this number of names in ascending order.
-    pub(crate) fn with_read_ahead<T>(&mut self, names: usize, work: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn with_read_ahead(&mut self, names: usize, work: impl FnOnce(&mut Self)) {
         if names >= READ_AHEAD_NAMES_MIN {
             self.begin_read_ahead();
         }
-        let result = work(self);
+        work(self);
         self.below.read_ahead = None;
-        result
     }
 
     /// Reads ahead for the rest of [`with_read_ahead`](Self::with_read_ahead), however few its names are.
