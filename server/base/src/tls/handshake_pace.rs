@@ -1,46 +1,55 @@
-//! Limits the share of a thread that TLS handshakes take. If the node shares its thread with the connections, thousands
-//! of handshakes at once would delay its heartbeats for seconds, and another member would stand for election.
+//! Limits the share of the threads that TLS handshakes take. Thousands of them at once would delay keep-alives for seconds.
+//! If the core shares the thread, another member would stand for election.
 
 use nix::time::ClockId;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::time::sleep;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep_until};
 
 /// Assumed processor time of a handshake until one has been measured.
 const COST: Duration = Duration::from_micros(500);
 /// Minimum length of a pause. Shorter ones are added up first, because each pause needs a timer.
 const PAUSE: Duration = Duration::from_millis(2);
+/// Past time that handshakes may make up for. On a busy thread, the listener runs only now and then.
+const CREDIT_MAX: Duration = Duration::from_millis(20);
 
-/// Delays handshakes so that other work gets at least half of the thread.
+/// Delays handshakes so that other work gets at least half of the threads.
 pub(super) struct HandshakePace {
     /// Average processor time of a handshake in nanoseconds.
     cost: AtomicU64,
-    /// Pause that is due but was not made yet, in nanoseconds.
-    owed: AtomicU64,
+    /// End of the time that earlier handshakes have used up; `None` before the first one.
+    used_until: Mutex<Option<Instant>>,
 }
 
 impl Default for HandshakePace {
     fn default() -> Self {
-        Self { cost: AtomicU64::new(COST.as_nanos() as u64), owed: AtomicU64::new(0) }
+        Self { cost: AtomicU64::new(COST.as_nanos() as u64), used_until: Mutex::default() }
     }
 }
 
 impl HandshakePace {
     /// Waits until the next handshake may begin.
     pub(super) async fn turn(&self) {
-        if Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread {
-            return;
+        let now = Instant::now();
+        let until = self.reserve(now);
+        if until >= now + PAUSE {
+            sleep_until(until).await;
         }
-        // A handshake and the pause for other work take equally long.
-        let cost = 2 * self.cost.load(Relaxed);
-        let owed = self.owed.fetch_add(cost, Relaxed) + cost;
-        if owed >= PAUSE.as_nanos() as u64 {
-            self.owed.store(0, Relaxed);
-            sleep(Duration::from_nanos(owed)).await;
-        }
+    }
+
+    /// Reserves the time of a handshake, and as much again for other work. Returns its end.
+    fn reserve(&self, now: Instant) -> Instant {
+        let threads = Handle::current().metrics().num_workers() as u64;
+        let length = Duration::from_nanos(2 * self.cost.load(Relaxed) / threads);
+        let mut used_until = self.used_until.lock().expect("no code panics while it holds the time");
+        let earliest = now.checked_sub(CREDIT_MAX).unwrap_or(now);
+        let until = used_until.unwrap_or(now).max(earliest) + length;
+        *used_until = Some(until);
+        until
     }
 
     /// Runs a handshake and measures its processor time.
@@ -80,6 +89,19 @@ mod tests {
         }
         let least = COST * 2 * 100 - PAUSE * 2;
         assert!(begun.elapsed() >= least, "{:?}", begun.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn time_that_other_work_has_taken_counts_as_a_pause() {
+        let pace = HandshakePace::default();
+        pace.turn().await;
+        tokio::time::advance(CREDIT_MAX).await;
+
+        let begun = Instant::now();
+        for _ in 0..10 {
+            pace.turn().await;
+        }
+        assert_eq!(begun.elapsed(), Duration::ZERO);
     }
 
     #[tokio::test]
