@@ -1,8 +1,8 @@
-//! Client socket that reads ahead to find out which protocol the client speaks.
+//! Client socket that reads ahead to find out which protocol the client speaks, and limits the reads of HTTP/1.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 /// Connection preface of HTTP/2 (RFC 9113, 3.4).
@@ -21,6 +21,11 @@ pub enum HttpVersion {
 
 /// First byte of every TLS handshake. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
+/// Size of the longest read of HTTP/1. hyper doubles its buffer whenever a read fills it, and keeps it with the connection:
+/// 400 KiB after one large request, which no account counts.
+const HTTP1_READ_BYTES: usize = 15 << 10;
+/// Bytes of HTTP/1 after which the task lets others run, so that a small request waits for no whole large ones.
+const HTTP1_STEP_BYTES: usize = 64 << 10;
 
 /// Socket whose first bytes were read ahead. Readers get these bytes first, and then the rest.
 pub struct Socket<S> {
@@ -31,12 +36,14 @@ pub struct Socket<S> {
     read: usize,
     /// Number of the read-ahead bytes that readers have got.
     replayed: usize,
+    /// Bytes that were read since the task last let others run; `None` for HTTP/2, whose reads have no limit.
+    step_bytes: Option<usize>,
 }
 
 impl<S> Socket<S> {
     /// Wraps a socket without reading ahead.
     pub fn new(stream: S) -> Self {
-        Self { stream, prefix: [0; PREFACE.len()], read: 0, replayed: 0 }
+        Self { stream, prefix: [0; PREFACE.len()], read: 0, replayed: 0, step_bytes: None }
     }
 }
 
@@ -64,7 +71,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 break HttpVersion::Http2;
             }
         };
-        Ok(Some((Self { stream, prefix: begun, read, replayed: 0 }, version)))
+        let step_bytes = (version != HttpVersion::Http2).then_some(0);
+        Ok(Some((Self { stream, prefix: begun, read, replayed: 0, step_bytes }, version)))
+    }
+}
+
+impl<S: AsyncRead + Unpin> Socket<S> {
+    fn poll_stream(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let stream = Pin::new(&mut self.stream);
+        let Some(step_bytes) = &mut self.step_bytes else { return stream.poll_read(context, buffer) };
+        let read_before = std::mem::take(step_bytes);
+        if read_before >= HTTP1_STEP_BYTES {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+
+        let length = buffer.remaining().min(HTTP1_READ_BYTES);
+        let mut part = ReadBuf::new(buffer.initialize_unfilled_to(length));
+        ready!(stream.poll_read(context, &mut part))?;
+        let count = part.filled().len();
+        buffer.advance(count);
+        *step_bytes = read_before + count;
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -77,7 +105,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
         let me = &mut *self;
         let left = &me.prefix[me.replayed..me.read];
         if left.is_empty() {
-            return Pin::new(&mut me.stream).poll_read(context, buffer);
+            return me.poll_stream(context, buffer);
         }
         let count = left.len().min(buffer.remaining());
         buffer.put_slice(&left[..count]);
@@ -136,6 +164,29 @@ mod tests {
             Some((all, version))
         };
         tokio::join!(client, server).1
+    }
+
+    #[tokio::test]
+    async fn a_large_request_of_http1_is_read_in_small_parts_with_breaks() {
+        const BYTES: usize = 1 << 20;
+        let (mut far, near) = tokio::io::duplex(BYTES);
+        far.write_all(&vec![b'x'; BYTES]).await.expect("there is room");
+        let (mut socket, _) = Socket::detect(near).await.expect("no error").expect("it has sent bytes");
+
+        let mut buffer = vec![0; BYTES];
+        let mut total = 0;
+        let mut breaks = 0;
+        while total < BYTES {
+            let Some(read) = futures::FutureExt::now_or_never(socket.read(&mut buffer)) else {
+                breaks += 1;
+                tokio::task::yield_now().await;
+                continue;
+            };
+            let count = read.expect("no error");
+            assert!((1..=HTTP1_READ_BYTES).contains(&count), "{count} bytes at once");
+            total += count;
+        }
+        assert!(breaks >= BYTES / (2 * HTTP1_STEP_BYTES), "{breaks} breaks");
     }
 
     #[tokio::test]
