@@ -11,6 +11,8 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 pub(super) const TOMBSTONES_MIN: usize = if cfg!(test) { 3 } else { 16 };
 /// Bytes of a removed value that take as long to pass over as one tombstone.
 pub(super) const BYTES_PER_TOMBSTONE: usize = if cfg!(test) { 16 } else { 512 };
+/// Number of tombstones from which passing over them takes about a round.
+const LARGE_SPAN_TOMBSTONES: usize = if cfg!(test) { 64 } else { 16_384 };
 /// Number of spans at which the smaller half is dropped.
 const SPANS_MAX: usize = if cfg!(test) { 32 } else { 4096 };
 /// Size limit of a span's two ends, in bytes. Together, all spans use at most 4 MiB.
@@ -29,6 +31,8 @@ struct TombstoneSpan {
     end: Bytes,
     /// Estimated number of tombstones in the span. A large value counts as several.
     removed: usize,
+    /// The span is large, or the end of a large one. A load that refills it in order leaves all its tombstones there.
+    is_large: bool,
 }
 
 impl TombstoneSpans {
@@ -69,6 +73,7 @@ impl TombstoneSpans {
     /// Adds a span without visible records, which has this number of tombstones.
     pub(super) fn add(&mut self, from: &[u8], to: &[u8], mut removed: usize) {
         let (mut begin, mut end) = (Bytes::copy_from_slice(from), Bytes::copy_from_slice(to));
+        let mut is_large = false;
         // Merge all spans that touch the new one, beginning with the last.
         while let Some((other, span)) = self.spans.range::<[u8], _>((Unbounded, Included(to))).next_back()
             && span.end[..] >= *from
@@ -76,28 +81,33 @@ impl TombstoneSpans {
             let other = other.clone();
             end = end.max(span.end.clone());
             removed += span.removed;
+            is_large |= span.is_large;
             self.spans.remove(&other);
             begin = begin.min(other);
         }
-        self.insert(begin, TombstoneSpan { end, removed });
+        is_large |= removed >= LARGE_SPAN_TOMBSTONES;
+        self.insert(begin, TombstoneSpan { end, removed, is_large });
     }
 
     /// Splits the span that contains `key`, because the key gets a value.
     pub(super) fn split_at(&mut self, key: &[u8]) {
         let Some((begin, span)) = self.containing(key) else { return };
-        let (begin, end, removed) = (begin.clone(), span.end.clone(), span.removed / 2);
+        let begin = begin.clone();
+        let TombstoneSpan { end, removed, is_large } = span.clone();
         self.spans.remove(&begin);
+
         // Half of the tombstones on each side is only an estimate. If the range gets new records often, both parts
-        // are soon dropped.
-        if removed < TOMBSTONES_MIN {
-            return;
+        // are soon dropped, except for the end of a large span.
+        let removed = removed / 2;
+        let is_worth_it = removed >= TOMBSTONES_MIN;
+        if is_worth_it && begin[..] < *key {
+            self.insert(begin, TombstoneSpan { end: Bytes::copy_from_slice(key), removed, is_large: false });
         }
-        let next = successor(key);
-        if begin[..] < *key {
-            self.insert(begin, TombstoneSpan { end: Bytes::copy_from_slice(key), removed });
-        }
-        if next < end {
-            self.insert(next, TombstoneSpan { end, removed });
+        if is_worth_it || is_large {
+            let next = successor(key);
+            if next < end {
+                self.insert(next, TombstoneSpan { end, removed, is_large });
+            }
         }
     }
 
@@ -199,6 +209,17 @@ mod tests {
         }
         let left = [("b\0", "d"), ("d\0", "da"), ("da\0", "db")];
         assert_eq!(all(&spans), left, "what is behind them is not worth it any more");
+    }
+
+    #[test]
+    fn the_rest_of_a_large_span_outlasts_a_load_that_refills_it_in_order() {
+        let mut spans = TombstoneSpans::default();
+        spans.add(b"k", b"l", LARGE_SPAN_TOMBSTONES);
+        for number in 0..1_000 {
+            spans.split_at(format!("k{number:04}").as_bytes());
+        }
+        assert_eq!(all(&spans).last(), Some(&("k0999\0", "l")));
+        assert!(spans.spans.len() < 10, "{:?}", all(&spans));
     }
 
     #[test]
