@@ -1,7 +1,6 @@
 //! Overlay: the latest changes of the state, in memory.
 
 use super::merge::{Layer, LayerMerge};
-use super::{END_KEY, FIRST_KEY};
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
@@ -131,13 +130,18 @@ impl Overlay {
         removed
     }
 
-    /// The tombstones of the cleared span in `[from, to)`.
-    fn cleared_layer(&self, from: &[u8], to: &[u8], reverse: bool) -> Option<Layer<'_>> {
-        let span = self.cleared.as_ref().filter(|span| *from < span.to[..] && span.from[..] < *to)?;
-        let events = &self.events[span.events.clone()];
-        let index = |bound: &[u8]| events.partition_point(|event| keys::kv(&event.key) < bound);
-        let tombstones = events[index(from)..index(to)].iter().map(|event| (keys::kv(&event.key), None));
-        Some(Layer::new(tombstones, reverse))
+    /// The part of `[from, to)` that lies in the cleared span. The layers below have nothing visible there.
+    pub(super) fn cleared_part<'a>(&'a self, from: &'a [u8], to: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+        let span = self.cleared.as_ref()?;
+        let begin = from.max(&span.from[..]);
+        let end = to.min(&span.to[..]);
+        (begin < end).then_some((begin, end))
+    }
+
+    /// The tombstones of the cleared span.
+    fn cleared_layer(&self) -> Option<Layer<'_>> {
+        let events = &self.events[self.cleared.as_ref()?.events.clone()];
+        Some(Layer::new(events.iter().map(|event| (keys::kv(&event.key), None)), false))
     }
 
     /// The versions of the cleared span's keys in `[from, to)`.
@@ -197,7 +201,8 @@ impl Overlay {
         self.events.partition_point(|event| event.revision < revision)
     }
 
-    /// The records in `[from, to)`, in layers. Earlier layers take precedence. `order` must be up to date.
+    /// The records in `[from, to)`, in layers. Earlier layers take precedence. `order` must be up to date. They have no
+    /// tombstones for the [cleared part](Self::cleared_part).
     pub(super) fn layers<'a>(
         &'a self,
         order: &'a KeyOrder,
@@ -224,11 +229,7 @@ impl Overlay {
             let sorted = Layer::new(versions.map(|(key, value)| (key.clone(), Some(value.clone()))), reverse);
             std::iter::once(sorted).chain(self.cleared_versions(from, to, reverse))
         });
-        let cleared = self.cleared_layer(from, to, reverse);
-        std::iter::once(Layer::new(records, reverse))
-            .chain(cleared)
-            .chain(events)
-            .chain(versions.into_iter().flatten())
+        std::iter::once(Layer::new(records, reverse)).chain(events).chain(versions.into_iter().flatten())
     }
 
     /// Returns the changes that the layers below need, in order.
@@ -244,7 +245,7 @@ impl Overlay {
         versions.sort_unstable();
         let versions = versions.into_iter().map(present);
         let layers = [Layer::new(records, false), Layer::new(events, false), Layer::new(versions, false)];
-        LayerMerge::new(layers.into_iter().chain(self.cleared_layer(FIRST_KEY, END_KEY, false)), false)
+        LayerMerge::new(layers.into_iter().chain(self.cleared_layer()), false)
     }
 
     /// Returns whether the layers below need the record. They do not if the key was created and removed in this

@@ -13,6 +13,14 @@ use std::borrow::Cow;
 use std::cell::{Ref, RefCell};
 use std::ops::ControlFlow;
 
+/// The oldest layer that a scan must read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LowestLayer {
+    Active,
+    Frozen,
+    Base,
+}
+
 impl View for StateStore {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         if let Some(value) = self.cache.borrow_mut().get(key) {
@@ -99,9 +107,38 @@ impl StateStore {
         }
     }
 
-    /// Scans a range that contains no known tombstone span.
+    /// Scans a range that contains no known tombstone span. Within a cleared span, the layers below it are left out. Passing
+    /// over their records could take seconds, and new keys soon make the tombstone spans forget it.
     fn scan_all(
         &self,
+        from: &[u8],
+        to: &[u8],
+        reverse: bool,
+        needs_value: &NeedsValue<'_>,
+        visit: &mut VisitHead<'_>,
+    ) -> ControlFlow<()> {
+        // The newer span goes first, because it hides the frozen overlay, too.
+        let (lowest, (begin, end)) = if let Some(part) = self.active.cleared_part(from, to) {
+            (LowestLayer::Active, part)
+        } else if let Some(part) = self.frozen.cleared_part(from, to) {
+            (LowestLayer::Frozen, part)
+        } else {
+            return self.scan_layers(LowestLayer::Base, from, to, reverse, needs_value, visit);
+        };
+
+        let mut outside = [(from, begin), (end, to)];
+        if reverse {
+            outside.reverse();
+        }
+        let [near, far] = outside;
+        self.scan_all(near.0, near.1, reverse, needs_value, visit)?;
+        self.scan_layers(lowest, begin, end, reverse, needs_value, visit)?;
+        self.scan_all(far.0, far.1, reverse, needs_value, visit)
+    }
+
+    fn scan_layers(
+        &self,
+        lowest: LowestLayer,
         from: &[u8],
         to: &[u8],
         reverse: bool,
@@ -114,15 +151,18 @@ impl StateStore {
         let active = current_order(&self.active_order, &self.active, from, to);
         let frozen = current_order(&self.frozen_order, &self.frozen, from, to);
         let active = self.active.layers(&active, from, to, reverse);
-        let frozen = self.frozen.layers(&frozen, from, to, reverse);
-        let mut recent = LayerMerge::new(active.chain(frozen), reverse);
+        let frozen = (lowest != LowestLayer::Active).then(|| self.frozen.layers(&frozen, from, to, reverse));
+        let mut recent = LayerMerge::new(active.chain(frozen.into_iter().flatten()), reverse);
+
         let mut flow = ControlFlow::Continue(());
-        let scanned =
-            self.scan_cache.scan(&*self.base, (from, to), reverse, needs_value, &mut |key, head| {
-                flow = recent.visit_through(key, head, visit);
-                flow
-            });
-        self.value_or_stop(scanned);
+        if lowest == LowestLayer::Base {
+            let scanned =
+                self.scan_cache.scan(&*self.base, (from, to), reverse, needs_value, &mut |key, head| {
+                    flow = recent.visit_through(key, head, visit);
+                    flow
+                });
+            self.value_or_stop(scanned);
+        }
         if flow.is_continue() {
             flow = recent.visit_rest(visit);
         }

@@ -20,6 +20,35 @@ fn a_scan_removes_a_range_as_its_single_keys_would_be() {
     assert!(all > 250 && beside_other_changes > 30 && with_written_keys > 80, "{cleared:?}");
 }
 
+#[test]
+fn a_scan_of_a_cleared_span_reads_nothing_below_it() {
+    let mut store = StateStore::open(Arc::new(MemoryBase::new()), StateOptions::default()).expect("open");
+    let write = |store: &mut StateStore, names: &[&str], index| {
+        store.write(names.iter().map(|name| mutation(name, Some("v"))).collect(), index);
+    };
+    let assert_keys = |store: &StateStore| {
+        store.tombstone_spans.take();
+        for (reverse, expected) in [(false, ["k1", "k4", "k9"]), (true, ["k9", "k4", "k1"])] {
+            let found = records(store, b"k", b"l", reverse, usize::MAX);
+            assert_eq!(Vec::from_iter(found.into_iter().map(|(key, _)| key)), expected);
+        }
+    };
+    write(&mut store, &["k1", "k3", "k5", "k9"], 1);
+
+    // This span has no events, and so no tombstones that could hide the records below it.
+    let span = ClearedSpan { from: "k2".into(), to: "k8".into(), revision: Revision(2), events: 0..0 };
+    let (mut branch, flush) = store.branch().expect("no flush is in the way");
+    branch.write_large(Vec::new(), Some(span), Vec::new(), 2);
+    drop(store.adopt(branch));
+    write(&mut store, &["k4"], 3);
+    assert_keys(&store);
+
+    drop(store.flushed(flush.expect("something was written").run().expect("flush")));
+    assert_keys(&store);
+    let _flush = store.freeze_now().expect("the span is frozen");
+    assert_keys(&store);
+}
+
 /// Numbers of the ranges that a scan has cleared.
 #[derive(Debug, Default)]
 struct ClearedCounts {
@@ -238,6 +267,7 @@ impl RemovalRun {
         let (from, to) = keys::kv_span(&self.range());
         assert_eq!(self.store.get(&from), self.map.get(&from));
         assert_eq!(records(&self.store, &from, &to, true, 9), records(&self.map, &from, &to, true, 9));
+        assert_eq!(records(&self.store, &from, &to, false, 9), records(&self.map, &from, &to, false, 9));
         let (from, to) = keys::versions_span(&self.range());
         assert_eq!(records(&self.store, &from, &to, true, 9), records(&self.map, &from, &to, true, 9));
         if self.chance.below(4) == 0 {
