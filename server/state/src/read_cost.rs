@@ -1,13 +1,17 @@
-//! The cost of reading: one unit for each record, and one for each KiB.
+//! The cost of reading: one unit for each record, one for each KiB, and several for the start of a scan.
 
 use crate::record_head::RecordHead;
 use crate::view::{View, VisitHead};
 use bytes::Bytes;
+use oarlock_types::command::KeyRange;
 use std::cell::Cell;
 use std::ops::ControlFlow;
 
 /// Number of bytes that cost as much to read as another record.
 pub(crate) const BYTES_PER_UNIT: usize = 1_024;
+
+/// Cost of starting a scan, which searches every layer of the store even if the range is empty.
+pub(crate) const SEEK_COST: usize = 16;
 
 /// Cost of sizes after which a search that is limited by a number of records ends, too: 4 MiB.
 const SEARCH_COST_MAX: usize = 4_096;
@@ -15,6 +19,14 @@ const SEARCH_COST_MAX: usize = 4_096;
 /// Returns the cost of reading one record of this size.
 pub(crate) const fn record_cost(bytes: usize) -> usize {
     1 + bytes / BYTES_PER_UNIT
+}
+
+/// Subtracts the cost of finding the start of a range from `left`. Call it after the read, so that even the smallest step
+/// reads a record.
+pub(crate) fn charge_seek(range: &KeyRange, left: &mut usize) {
+    if matches!(range, KeyRange::Span { .. }) {
+        *left = left.saturating_sub(SEEK_COST);
+    }
 }
 
 /// A view that adds up the cost of the records' sizes, for readers that count only their number.

@@ -5,6 +5,7 @@
 
 use crate::kv::range::{RangeRead, ReadableRevisions};
 use crate::kv::txn;
+use crate::read_cost::charge_seek;
 use crate::view::View;
 use oarlock_types::command::{Compare, CompareTarget, KeyValue, KvOp, KvTxn, RangeQuery};
 use oarlock_types::ids::Revision;
@@ -52,6 +53,7 @@ impl BranchChoice {
             let next = self.next.get_or_insert_with(|| PendingComparison::of(compare, at));
             self.results.push(next.step(view, compare, readable.past(at), left)?);
             self.next = None;
+            charge_seek(&compare.range, left);
         }
     }
 }

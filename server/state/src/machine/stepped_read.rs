@@ -10,6 +10,7 @@ use crate::kv::count_index::CountIndex;
 use crate::kv::range::{RangeRead, ReadableRevisions};
 use crate::kv::{txn, validate};
 use crate::machine::{Machine, query};
+use crate::read_cost::charge_seek;
 use crate::view::View;
 use oarlock_types::auth::Caller;
 use oarlock_types::command::{
@@ -227,6 +228,8 @@ impl ReadProgress {
             if *left == 0 || !gathered.step(view, query, readable.past(at), left) {
                 return Ok(false);
             }
+            charge_seek(&query.range, left);
+
             self.replies_bytes += gathered.memory_bytes();
             let gathered = self.current_read.take().map(|gathered| gathered.reply(query)).transpose()?;
             let reply = gathered.unwrap_or_default();
@@ -376,6 +379,20 @@ mod tests {
         let (answer, steps) = read(&machine, &view, &mut counts, Query::Range(all));
         let QueryReply::Range(reply) = answer else { panic!("{answer:?}") };
         assert_eq!((reply.count, steps > 1), (KEYS + 30, true), "another revision has another count");
+    }
+
+    #[test]
+    fn the_search_of_an_empty_range_has_a_cost() {
+        let view = MemoryView::default();
+        let machine = Machine::load(&view).expect("an empty view is a fresh machine");
+        let range = KeyRange::prefix(b"none/");
+        let then = vec![KvOp::Range(RangeQuery::of(range.clone())); 100];
+        let compare = vec![Compare { range, target: CompareTarget::Count(0), op: CompareOp::Equal }; 100];
+
+        for txn in [KvTxn { then, ..KvTxn::default() }, KvTxn { compare, ..KvTxn::default() }] {
+            let (_, steps) = read(&machine, &view, &mut RangeCounts::default(), Query::ReadTxn(txn));
+            assert!(steps > 1, "100 searches were done within the cost of 500 records");
+        }
     }
 
     /// Checks that changes made between two steps do not affect the comparisons.

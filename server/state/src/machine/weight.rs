@@ -129,6 +129,7 @@ fn txn_operations(txn: &KvTxn) -> usize {
 mod tests {
     use super::*;
     use crate::MemoryView;
+    use crate::machine::write_weight::WriteWeighing;
     use bytes::Bytes;
     use oarlock_types::EntryStamp;
     use oarlock_types::command::{KeyRange, KvPut, RangeQuery};
@@ -161,6 +162,22 @@ mod tests {
         };
         assert_eq!(walked(TreeOp::Check { path: "/a".into(), version: 0 }), 100);
         assert_eq!(walked(TreeOp::Delete { path: "/a".into(), version: 0 }), 100 * ZNODE_COST);
+    }
+
+    #[test]
+    fn weighing_many_empty_ranges_takes_several_steps() {
+        let view = MemoryView::default();
+        let machine = Machine::load(&view).expect("an empty view is a fresh machine");
+        let range = KeyRange::prefix(b"none/");
+        let delete = KvOp::Delete { range: range.clone(), want_previous: true, limit: 0 };
+
+        for op in [delete, KvOp::Range(RangeQuery::of(range))] {
+            let entry = entry(Index(1), [KvTxn { then: vec![op; 100], ..KvTxn::default() }]);
+            let EntryBody::Proposals { proposals, .. } = &entry.body else { unreachable!() };
+            let mut weighing = WriteWeighing::new(&proposals[0]);
+            assert!(machine.continue_weighing(&view, &mut weighing, &mut 500).is_none());
+            assert!(machine.continue_weighing(&view, &mut weighing, &mut 5_000).is_some());
+        }
     }
 
     #[test]

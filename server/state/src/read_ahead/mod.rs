@@ -12,7 +12,7 @@ mod tests;
 
 use crate::entry::bytes_arena::BytesArena;
 use crate::keys;
-use crate::read_cost::record_cost;
+use crate::read_cost::{SEEK_COST, record_cost};
 use crate::record_head::RecordHead;
 use crate::view::{View, VisitHead};
 use bytes::Bytes;
@@ -26,8 +26,6 @@ pub(crate) const READ_AHEAD_NAMES_MIN: usize = 128;
 const STREAMS_MAX: usize = 16;
 /// Credit for a lookup that a scan has saved. Like all costs, it is in scanned records plus KiB.
 const HIT_CREDIT: isize = 8;
-/// Cost of starting a scan.
-const SEEK_COST: isize = 16;
 /// Credit from which a stream scans.
 const CREDIT_MIN: isize = 32;
 /// Highest credit, and so the size of the longest scan.
@@ -135,7 +133,7 @@ impl LookupStream {
             self.to = successor(full);
             ControlFlow::Break(())
         });
-        self.credit -= SEEK_COST;
+        self.credit -= SEEK_COST as isize;
     }
 }
 

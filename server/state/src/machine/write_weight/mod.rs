@@ -10,6 +10,7 @@ pub(super) mod sizes;
 
 use crate::auth;
 use crate::machine::Machine;
+use crate::read_cost::SEEK_COST;
 use crate::session::exactly_once::{self, IdempotencyScope};
 use crate::view::View;
 use oarlock_types::command::{Command, Proposal, Rejection};
@@ -86,7 +87,8 @@ impl Machine {
         if is_denied || exactly_once::is_repetition(view, self.log_ms(), scope, proposal) {
             return Some(WriteWeight::default());
         }
-        scale.get_or_insert_with(|| WriteScale::new(self, &proposal.command)).advance(self, view, left)
+        let begin = || WriteScale::new(self, &proposal.command).with_seek_cost(SEEK_COST);
+        scale.get_or_insert_with(begin).advance(self, view, left)
     }
 
     /// Subtracts the cost and memory of a session's end from `room`. If they do not fit, returns false and leaves no

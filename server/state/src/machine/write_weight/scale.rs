@@ -34,6 +34,9 @@ pub(super) struct WriteScale {
     sum: BranchSum,
     /// For each open transaction, the sum before it while its first branch is weighed, and then the sum after that branch.
     alternatives: Vec<BranchSum>,
+    /// Cost of finding the start of a range. It shortens the step of the estimate, but is no part of the weight: a write
+    /// with one short range is still a small one.
+    seek_cost: usize,
 }
 
 /// The weight along one path through the branches.
@@ -47,7 +50,11 @@ struct BranchSum {
 impl WriteScale {
     pub(super) fn new(machine: &Machine, command: &Command) -> Self {
         let steps = plan::steps(command, &machine.quotas);
-        Self { steps, sum: BranchSum::default(), alternatives: Vec::new() }
+        Self { steps, sum: BranchSum::default(), alternatives: Vec::new(), seek_cost: 0 }
+    }
+
+    pub(super) fn with_seek_cost(self, seek_cost: usize) -> Self {
+        Self { seek_cost, ..self }
     }
 
     /// Counts the steps that read a single record.
@@ -132,6 +139,7 @@ impl WriteScale {
             ControlFlow::Break(())
         });
 
+        *left = left.saturating_sub(self.seek_cost);
         if let Some(next) = next {
             self.steps.push_front(WeighingStep::Span((next, to), most, usage));
         }
@@ -181,6 +189,9 @@ impl WriteScale {
         let is_complete = progress.step(view, query, readable.past(query.revision), left);
         // The last record may have cost more than was left.
         self.sum.weight.cost += (left_before - *left).max(record_cost(progress.taken_bytes - bytes_before));
+        if matches!(query.range, KeyRange::Span { .. }) {
+            *left = left.saturating_sub(self.seek_cost);
+        }
 
         if is_complete {
             self.sum.read_bytes += progress.taken_bytes as u64;
