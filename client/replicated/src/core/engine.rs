@@ -102,6 +102,14 @@ pub(crate) struct ServiceRequest {
     pub(crate) body: String,
 }
 
+/// State of a request after it was stored.
+enum RequestAdmission {
+    /// It was completed before.
+    Replied(ReplyRecord),
+    /// Its lane runs it, and sends the result.
+    Open(oneshot::Receiver<JobResult>),
+}
+
 /// Result of storing a request, and the open requests of its key.
 struct StoredRequest {
     what: StoreResult,
@@ -159,17 +167,49 @@ impl ReplicaEngine {
     /// Returns the reply to a request. Runs the request if it is new. This future may be dropped at any time: once the
     /// request is stored, it is completed anyway.
     pub(crate) async fn ask(self: &Arc<Self>, request: &ServiceRequest) -> Result<HandlerReply, NoReply> {
-        let ServiceRequest { key, id, .. } = request;
         let length = records::write(&request.body).len();
         if length > BODY_BYTES_MAX {
             return Err(NoReply::TooLarge(length));
         }
+        loop {
+            // Only the task that stores a request tells its lane about it, so that task must outlive this future.
+            let (sender, admitted) = oneshot::channel();
+            let (engine, asked) = (self.clone(), request.clone());
+            self.runtime.spawn(Box::pin(async move {
+                let admission = engine.admit(&asked, || sender.is_closed()).await;
+                // The client may have left.
+                let _ = sender.send(admission);
+            }));
+
+            let result = match admitted.await.map_err(|_| NoReply::Elsewhere)?? {
+                RequestAdmission::Replied(record) => JobResult::Replied(record),
+                RequestAdmission::Open(result) => result.await.map_err(|_| NoReply::Elsewhere)?,
+            };
+            match result {
+                JobResult::Replied(record) => return reply_for(record, request),
+                JobResult::Aside(aside) => return Err(NoReply::Aside(aside)),
+                JobResult::Nothing => {}
+            }
+        }
+    }
+
+    /// Stores a request, and passes it to the lane of its key.
+    ///
+    /// A write with an unknown outcome may still happen, so it is repeated even if the client has left. During an outage,
+    /// that ends with the loss of the key. Voters never lose keys, but they watch for stored requests.
+    async fn admit(
+        self: &Arc<Self>,
+        request: &ServiceRequest,
+        has_client_left: impl Fn() -> bool,
+    ) -> Result<RequestAdmission, NoReply> {
+        let ServiceRequest { key, id, .. } = request;
         for attempt in 1.. {
             let mut lane = self.lane(key).ok_or(NoReply::Elsewhere)?;
             let result = lane.listen(id);
             let StoredRequest { what, open } = match self.store(request, lane.epoch).await {
                 Ok(stored) => stored,
                 Err(error) if is_over(&error) => return Err(NoReply::Elsewhere),
+                Err(_) if self.voter.is_some() && has_client_left() => return Err(NoReply::Elsewhere),
                 Err(error) if error.is_passing() => {
                     self.runtime.pause(attempt).await;
                     continue;
@@ -178,7 +218,9 @@ impl ReplicaEngine {
             };
             let fresh = match what {
                 StoreResult::New(fresh) => Some(fresh),
-                StoreResult::Before(RequestLookup::Replied(record)) => return reply_for(record, request),
+                StoreResult::Before(RequestLookup::Replied(record)) => {
+                    return Ok(RequestAdmission::Replied(record));
+                }
                 StoreResult::Before(RequestLookup::Open(job))
                     if !job.record.is(&request.handler, &request.body) =>
                 {
@@ -189,12 +231,7 @@ impl ReplicaEngine {
                 StoreResult::Before(RequestLookup::Nothing) => continue,
             };
             lane.send(LaneMessage::Open { open, fresh, wanted: Some(id.clone()) });
-            match result.await {
-                Ok(JobResult::Replied(record)) => return reply_for(record, request),
-                Ok(JobResult::Aside(aside)) => return Err(NoReply::Aside(aside)),
-                Ok(JobResult::Nothing) => {}
-                Err(_) => return Err(NoReply::Elsewhere),
-            }
+            return Ok(RequestAdmission::Open(result));
         }
         unreachable!("attempts never run out")
     }

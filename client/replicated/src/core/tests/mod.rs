@@ -10,6 +10,7 @@ mod called_service;
 mod check;
 mod deployment;
 mod events;
+mod leaving_client;
 mod operator;
 mod planted;
 mod program;
@@ -21,6 +22,7 @@ mod sweep;
 use super::rules::ReplicaRule;
 use called_service::CallRoute;
 use deployment::DeploymentKind;
+use leaving_client::LeavingClientRun;
 use oarlock_steps::testing::{LeaveOut, RunStory, Simulation, assert_holds};
 use program::ProgramProtocol;
 use run::{Faults, ReplicasRun, Scenario};
@@ -121,6 +123,11 @@ fn holds_in_all_scenarios() {
 #[ignore = "takes long"]
 fn holds_that_replies_are_kept_for_a_day() {
     assert_holds::<SweepRun>(SEEDS_PER_SCENARIO, ());
+}
+
+#[test]
+fn a_request_is_completed_whenever_its_client_leaves() {
+    assert_holds::<LeavingClientRun>(200, ());
 }
 
 #[test]
