@@ -127,8 +127,7 @@ impl ReplicaEngine {
         if *digest == ballot.vote.digest {
             return Ok(Some(VoteVerdict::Agreed));
         }
-        let others = format!("{count} of {} replicas have", voter.of);
-        self.halt_alone(voter, key, ballot, &others, theirs);
+        self.halt_alone(voter, key, ballot, theirs);
         Ok(Some(VoteVerdict::Alone))
     }
 
@@ -139,18 +138,18 @@ impl ReplicaEngine {
         let reply = seen.get(&name).and_then(|found| parse::<ReplyRecord>(&name, &found.value).ok());
         match reply.and_then(|record| record.vote) {
             Some(theirs) if has_same_inputs(&ballot.vote, &theirs) && theirs.digest != ballot.vote.digest => {
-                self.halt_alone(voter, key, ballot, "the majority has", &theirs.what);
+                self.halt_alone(voter, key, ballot, &theirs.what);
                 VoteVerdict::Alone
             }
             Some(_) | None => VoteVerdict::Over,
         }
     }
 
-    fn halt_alone(&self, voter: &Voter, key: &str, ballot: &ReplicaBallot, others: &str, theirs: &str) {
+    fn halt_alone(&self, voter: &Voter, key: &str, ballot: &ReplicaBallot, theirs: &str) {
         let (own, theirs) = difference(&ballot.vote.what, theirs);
         let (replica, id) = (&voter.replica, &ballot.id);
         self.halt(format!(
-            "replica {replica:?} stops: in request {id:?} of {key:?} it has come to \"{own}\", where {others} \
+            "replica {replica:?} stops: in request {id:?} of {key:?} it has come to \"{own}\", where the majority has \
              \"{theirs}\". Look for other code under the same version, another clock, time zone or random number, or for bad memory"
         ));
     }
