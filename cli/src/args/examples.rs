@@ -218,8 +218,9 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         "journal status",
         &[
             r#"printf '[[resource]]\nname="bank"\nurl="%s"\n[journal]\n' "$BANK_URL" >j.toml"#,
-            "oarlock agent --config j.toml # until interrupted",
+            "oarlock agent --config j.toml &",
             "oarlock journal status --config j.toml",
+            "kill $!",
         ],
     ),
     ("journal check", &["oarlock journal check --config j.toml --all"]),
