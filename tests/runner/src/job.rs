@@ -9,8 +9,9 @@ use std::io::{self, Read, Seek};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// Seconds after which a hanging process is killed, so that the others still run and the report names it.
-const TIMEOUT_SECONDS: &str = "1500";
+/// Seconds after which a hanging process is killed, so that the others still run and the report names it. The
+/// longest job, the commands of the manual, takes 1,500 s on a slow machine.
+const TIMEOUT_SECONDS: &str = "2400";
 
 /// A process to run.
 pub enum TestJob<'a> {
