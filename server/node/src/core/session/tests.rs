@@ -391,23 +391,26 @@ fn an_entry_of_expiries_ends_when_it_is_full() {
 }
 
 #[test]
-fn only_the_expiry_of_a_large_session_is_followed_by_a_pause() {
-    for fits in [true, false] {
+fn only_a_full_entry_of_expiries_is_followed_by_a_pause() {
+    for (room, first, rest) in [(0, vec![1], vec![2, 3]), (1, vec![1], vec![2, 3]), (2, vec![1, 2], vec![3])]
+    {
         let mut led = TestLeader::new();
         led.open(1, 1);
-        assert_eq!(led.run(SECOND / 10), NOBODY);
         led.open(2, 1);
+        assert_eq!(led.run(SECOND / 10), NOBODY);
+        led.open(3, 1);
         assert_eq!(led.run(8 * SECOND / 10), NOBODY);
         led.now_us += SECOND / 10;
         led.confirm();
         led.tracker.advance(led.now_us);
-        assert_eq!(expired_ids(led.tracker.take_due(led.now_us, |_| fits)), [1]);
+        let mut places = 0..room;
+        assert_eq!(expired_ids(led.tracker.take_due(led.now_us, |_| places.next().is_some())), first);
 
         assert_eq!(led.run(3 * SECOND / 10), NOBODY);
         led.tracker.expiry_applied(led.now_us);
-        if !fits {
+        if room < 2 {
             assert_eq!(led.run(2 * SECOND / 10), NOBODY);
         }
-        assert_eq!(led.run(SECOND / 10), [2]);
+        assert_eq!(led.run(SECOND / 10), rest);
     }
 }

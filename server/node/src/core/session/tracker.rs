@@ -20,7 +20,7 @@ const TOUCHES_PER_ENTRY: usize = 2_048;
 const DEADLINES_PER_ROUND: usize = 4_096;
 /// Time after which an unconfirmed expiry is proposed again, in microseconds.
 const EXPIRE_AGAIN_US: u64 = 5_000_000;
-/// Longest pause after the expiry of a large session, in microseconds.
+/// Longest pause after a full entry of expiries, in microseconds.
 const EXPIRY_PAUSE_MAX_US: u64 = 500_000;
 /// Time after which an unconfirmed touch is proposed again, in microseconds.
 const TOUCH_AGAIN_US: u64 = 2_000_000;
@@ -65,8 +65,8 @@ pub(super) struct LeaderDeadlines {
     deadlines: Deadlines,
     /// Monotonic time at which expiries were proposed that are not applied yet.
     expiring_us: Option<u64>,
-    /// The last proposed expiry is that of a session which fits into no entry.
-    is_expiry_large: bool,
+    /// The last proposed expiries have filled their entry, so it is as much work as a round allows, or more.
+    is_expiry_full: bool,
     /// Monotonic time before which no further expiry is proposed.
     expiries_paused_until_us: u64,
     /// More deadlines have passed than were examined.
@@ -179,7 +179,7 @@ impl Tracker {
             confirmed: (0, 0),
             deadlines,
             expiring_us: None,
-            is_expiry_large: false,
+            is_expiry_full: false,
             expiries_paused_until_us: 0,
             due_left: false,
             touches: Vec::new(),
@@ -246,13 +246,13 @@ impl Tracker {
         }
     }
 
-    /// Reports that the proposed expiries were applied. The next ones may follow, but after a large session only after a
-    /// pause as long as its expiry took. Otherwise followers and flushes would fall behind, and a write would wait for
-    /// several such expiries.
+    /// Reports that the proposed expiries were applied. The next ones may follow, but after a full entry only after a
+    /// pause as long as it took. Otherwise followers and flushes would fall behind, and a write or a keep-alive would wait
+    /// for several such entries.
     pub fn expiry_applied(&mut self, now_us: u64) {
         if let Some(leader) = &mut self.leader
             && let Some(proposed_us) = leader.expiring_us.take()
-            && leader.is_expiry_large
+            && leader.is_expiry_full
         {
             let took_us = now_us.saturating_sub(proposed_us);
             leader.expiries_paused_until_us = now_us + took_us.min(EXPIRY_PAUSE_MAX_US);
@@ -347,12 +347,12 @@ impl Tracker {
             let is_due = session.heap_time_us <= settled_us;
             let is_full = is_due && !reserve(id);
             if is_due && (!is_full || sessions.is_empty()) {
-                leader.is_expiry_large = is_full;
                 session.begin_expiry();
                 session.heap_time_us = fair_us + EXPIRE_AGAIN_US;
                 sessions.push((id, session.last_touch));
             }
             leader.deadlines.add(session.heap_time_us, id);
+            leader.is_expiry_full = is_full;
             if is_full || sessions.len() == EXPIRIES_PER_ENTRY {
                 break;
             }
