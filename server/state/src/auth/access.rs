@@ -344,7 +344,9 @@ impl<'v> Access<'v> {
     /// needs write permission for all attached keys, because a further key can change when the session ends, and the
     /// other keys end with it.
     fn check_end_session(&self, session: SessionId) -> AccessResult {
-        if self.level.allows(Gate::SessionOwner)
+        // Most puts name no session, and the search for a missing record would go to the disk.
+        if session != SessionId(0)
+            && self.level.allows(Gate::SessionOwner)
             && let Some(limited) = &self.restricted
             && let Some(owner) = session::principal(self.view, session).filter(|owner| !owner.is_empty())
         {
