@@ -4,17 +4,18 @@
 //! before anything is changed. Reads in a branch see the transaction's own earlier writes.
 
 use crate::entry::overlay::EntryOverlay;
-use crate::keys;
+use crate::keys::{self, StoredSpan};
 use crate::kv::range::{self, ReadableRevisions};
 use crate::kv::removal_scan::RemovalScan;
 use crate::kv::{self, KeyRecord};
 use crate::kv::{top_records, update, validate};
+use crate::read_ahead::READ_AHEAD_NAMES_MIN;
 use crate::record_head::ValuelessView;
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::{
     Compare, CompareOp, CompareTarget, KeyRange, KeyValue, KvOp, KvOpReply, KvTxn, RangeQuery, RangeReply,
-    Rejection, TxnReply,
+    Rejection, TxnReply, successor,
 };
 use oarlock_types::ids::{Revision, SessionId};
 use oarlock_types::level::{Gate, ReleaseLevel};
@@ -32,6 +33,11 @@ pub(crate) fn execute(
 ) -> Result<TxnReply, Rejection> {
     validate::check(txn, overlay.counters.level)?;
     let mut run = TxnExecution::prepare(overlay, ReadableRevisions::of_overlay(overlay), txn)?;
+    if let Some(span) = bulk_span(if run.path[0] { &txn.then } else { &txn.otherwise }) {
+        return overlay.with_read_ahead_in(span, |overlay| {
+            run.branch(txn, &mut |op, bytes_left| execute_op(overlay, op, bytes_left))
+        });
+    }
     run.branch(txn, &mut |op, bytes_left| {
         match scan.take_if(|scan| RemovalScan::range_of_operation(op) == Some(scan.range())) {
             // The validation has made sure that no other operation writes in the range.
@@ -39,6 +45,17 @@ pub(crate) fn execute(
             None => execute_op(overlay, op, bytes_left),
         }
     })
+}
+
+/// Returns the span of a branch that consists of many puts in the order of their keys.
+fn bulk_span(branch: &[KvOp]) -> Option<StoredSpan> {
+    if branch.len() < READ_AHEAD_NAMES_MIN {
+        return None;
+    }
+    let put_keys = branch.iter().map(|op| if let KvOp::Put(put) = op { Some(&put.key) } else { None });
+    let put_keys: Vec<&Bytes> = put_keys.collect::<Option<_>>()?;
+    let span = (keys::kv(put_keys.first()?), successor(&keys::kv(put_keys.last()?)));
+    put_keys.is_sorted().then_some(span)
 }
 
 /// A reply in which the records of the reads are missing, and the queries that read these records, in order.

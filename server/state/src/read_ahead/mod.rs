@@ -1,8 +1,8 @@
 //! A view that serves lookups of ascending keys from short scans.
 //!
 //! The end of a session looks up several records for each of its keys, znodes and locks, in the order of their names.
-//! On disk, a lookup searches every table and passes through the read cache, so it costs ten times as much as the next
-//! record of a scan.
+//! So does a bulk load for each of its puts. On disk, a lookup searches every table and passes through the read cache, so
+//! it costs ten times as much as the next record of a scan.
 //!
 //! The wanted records may also lie far apart, or between large ones. So each stream of lookups pays for its scans with
 //! the lookups that they have saved, and reads single records while it cannot.
@@ -11,7 +11,7 @@
 mod tests;
 
 use crate::entry::bytes_arena::BytesArena;
-use crate::keys;
+use crate::keys::{self, StoredSpan};
 use crate::read_cost::{SEEK_COST, record_cost};
 use crate::record_head::RecordHead;
 use crate::view::{View, VisitHead};
@@ -34,6 +34,8 @@ const CREDIT_MAX: isize = 512;
 /// A view with the same records as another one, which must not change in the meantime.
 pub(crate) struct ReadAheadView<'v> {
     view: &'v dyn View,
+    /// The only records that are read ahead; `None` for all.
+    span: Option<StoredSpan>,
     streams: RefCell<Vec<LookupStream>>,
     /// True while a visitor runs, which must not cause another scan.
     is_scanning: Cell<bool>,
@@ -50,7 +52,13 @@ struct LookupStream {
 
 impl<'v> ReadAheadView<'v> {
     pub(crate) fn new(view: &'v dyn View) -> Self {
-        Self { view, streams: RefCell::default(), is_scanning: Cell::new(false) }
+        Self { view, span: None, streams: RefCell::default(), is_scanning: Cell::new(false) }
+    }
+
+    /// Reads ahead only in a span of one space. That suits keys which may not exist: a scan beyond the last one could pass
+    /// any number of deleted records before it finds another.
+    pub(crate) fn within(view: &'v dyn View, span: StoredSpan) -> Self {
+        Self { span: Some(span), ..Self::new(view) }
     }
 
     /// Passes the records that were read ahead from `key` on to `read`, with the first key beyond them. Returns `None`
@@ -64,11 +72,16 @@ impl<'v> ReadAheadView<'v> {
         if key.is_empty() || keys::is_history(key) || self.is_scanning.get() {
             return None;
         }
+        let space_end = [key[0] + 1];
+        let end = match &self.span {
+            Some((from, to)) => (from[..] <= *key && *key < to[..]).then_some(&to[..])?,
+            None => &space_end,
+        };
 
         let mut streams = self.streams.borrow_mut();
         let stream = stream_of(&mut streams, key)?;
         if *key >= stream.to[..] && stream.credit >= CREDIT_MIN {
-            stream.scan_from(self.view, key);
+            stream.scan_from(self.view, key, end);
         }
 
         let first = stream.records.partition_point(|(other, _)| other[..] < *key);
@@ -116,15 +129,14 @@ fn stream_of<'s>(streams: &'s mut Vec<LookupStream>, key: &[u8]) -> Option<&'s m
 }
 
 impl LookupStream {
-    /// Replaces the records by those from `key` on, until the credit is used up or the space ends.
-    fn scan_from(&mut self, view: &dyn View, key: &[u8]) {
-        let space_end = [key[0] + 1];
+    /// Replaces the records by those from `key` on, until the credit is used up or `end` is reached.
+    fn scan_from(&mut self, view: &dyn View, key: &[u8], end: &[u8]) {
         self.from = Bytes::copy_from_slice(key);
-        self.to = Bytes::copy_from_slice(&space_end);
+        self.to = Bytes::copy_from_slice(end);
         self.records.clear();
 
         let mut arena = BytesArena::default();
-        view.scan_heads(key, &space_end, false, &mut |full, stored| {
+        view.scan_heads(key, end, false, &mut |full, stored| {
             self.records.push((arena.copy(full), stored.clone()));
             self.credit = self.credit.saturating_sub_unsigned(record_cost(full.len() + stored.bytes.len()));
             if self.credit > 0 {

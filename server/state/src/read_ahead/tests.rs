@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::keys::Space;
+use crate::kv::KeyRecord;
 use crate::machine::write_weight::WriteWeighing;
 use crate::record_head::OmittedValue;
 use crate::{Machine, MemoryView};
@@ -257,4 +258,33 @@ fn the_end_of_a_session_with_many_large_claims_for_one_lock_needs_few_seeks() {
     let close = Command::CloseSession { session: SESSION };
     assert_eq!(run(&mut machine, &mut stored, [close].into_iter()), CLAIMS);
     assert!(stored.seeks.get() < CLAIMS / 10, "{} seeks", stored.seeks.get());
+}
+
+#[test]
+fn a_bulk_load_needs_few_seeks_and_has_the_results_of_single_lookups() {
+    let name = |number: usize| Bytes::from(format!("{number:06}"));
+    let load = |numbers: &[usize]| {
+        let put = |number: &usize| KvOp::Put(KvPut { key: name(*number), ..KvPut::default() });
+        Command::Txn(KvTxn { then: numbers.iter().map(put).collect(), ..KvTxn::default() })
+    };
+    let ascending: Vec<usize> = (0..NAMES).collect();
+    // Nothing is read ahead for keys in another order.
+    let descending: Vec<usize> = (0..NAMES).rev().collect();
+
+    let [(sorted, sorted_seeks), (single, single_seeks)] = [ascending, descending].map(|numbers| {
+        let (mut machine, mut stored) = open_session();
+        // A third of the keys exist and belong to the session. As many follow the last one.
+        run(&mut machine, &mut stored, (0..2 * NAMES).step_by(3).map(|number| put(name(number))));
+        stored.seeks.take();
+        stored.scanned.take();
+        assert_eq!(run(&mut machine, &mut stored, [load(&numbers)].into_iter()), NAMES);
+        assert!(stored.scanned.get() <= NAMES.div_ceil(3), "no scan passes the last key");
+
+        let version = |number| {
+            KeyRecord::decode(&stored.view.get(&keys::kv(&name(number))).expect("it was put")).version
+        };
+        ((0..NAMES).map(version).collect::<Vec<_>>(), stored.seeks.get())
+    });
+    assert_eq!(sorted, single);
+    assert!(sorted_seeks + 9 * NAMES / 10 < single_seeks, "{sorted_seeks} and {single_seeks}");
 }

@@ -337,6 +337,14 @@ impl<'v> EntryOverlay<'v> {
         self.below.read_ahead = None;
     }
 
+    /// Runs `work`, which looks up records of this span in ascending order.
+    pub(crate) fn with_read_ahead_in<T>(&mut self, span: StoredSpan, work: impl FnOnce(&mut Self) -> T) -> T {
+        self.below.read_ahead = Some(Box::new(ReadAheadView::within(self.below.view, span)));
+        let result = work(self);
+        self.below.read_ahead = None;
+        result
+    }
+
     /// Reads ahead for the rest of [`with_read_ahead`](Self::with_read_ahead), however few its names are.
     pub(crate) fn begin_read_ahead(&mut self) {
         let view = self.below.view;
