@@ -4,6 +4,8 @@ use super::cluster::{SimulatedCluster, put, put_all, range, value_in, watch_all}
 use crate::core::request::{
     Consistency, MemberReply, MemberRequest, Origin, SINGLE_CALLS, WatchFrame, WriteRequest,
 };
+use crate::storage::BaseStore;
+use oarlock_state::keys;
 use oarlock_types::command::{
     Compare, CompareOp, CompareTarget, Guard, IdempotencyKey, KeyRange, KvOp, KvOpReply, KvPut, KvTxn,
     ReplyBody, TokenScope, TxnReply,
@@ -272,4 +274,26 @@ fn small_writes_over_large_values_hold_up_no_keep_alive() {
     assert_eq!(alive, Some(Ok(MemberReply::Alive { valid_for_ms: 3_000 })));
     assert!((1..=3).all(|id| cluster.apply(id)), "the entry has left its round");
     assert_eq!(cluster.get(3, "k19").as_deref(), Some("small"));
+}
+
+#[test]
+fn no_later_write_is_added_to_the_changes_of_a_large_entry() {
+    let mut cluster = SimulatedCluster::with(1, |options| {
+        options.round_records = 100;
+        options.state.freeze_records = KEYS as usize;
+    });
+    cluster.write(1, put_all((0..KEYS).map(|key| format!("k{key:03}"))));
+    let is_on_disk = |cluster: &SimulatedCluster, key: &[u8]| {
+        cluster.nodes[&1].base.get(&keys::kv(key)).expect("in memory").is_some()
+    };
+    assert!(is_on_disk(&cluster, b"k000"));
+
+    cluster.nodes.get_mut(&1).expect("it runs").applies_slowly = true;
+    delete_all(&mut cluster, 1);
+    cluster.settle();
+    assert!(cluster.write(1, put("later", "1")).is_none());
+    assert!(cluster.apply(1));
+
+    assert_eq!(cluster.get(1, "later").as_deref(), Some("1"));
+    assert!(!is_on_disk(&cluster, b"k000") && !is_on_disk(&cluster, b"later"));
 }
