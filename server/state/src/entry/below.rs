@@ -4,6 +4,7 @@ use crate::read_ahead::ReadAheadView;
 use crate::record_head::RecordHead;
 use crate::view::{ClearedSpan, View, VisitHead};
 use bytes::Bytes;
+use std::cell::RefCell;
 use std::ops::ControlFlow;
 
 /// Callback for the full key of a record, and the record in one of its [forms](RecordForm).
@@ -44,6 +45,9 @@ pub(crate) struct StateBelow<'v> {
     pub(crate) cleared: Option<ClearedSpan>,
     /// The same records as in `view`, while the entry reads many of them in order.
     pub(crate) read_ahead: Option<Box<ReadAheadView<'v>>>,
+    /// The last record whose value was omitted, with its key. A write needs it for its checks and again for the digest, and
+    /// the store's cache has only whole records.
+    last_large: RefCell<Option<Box<(Bytes, RecordHead)>>>,
 }
 
 impl View for StateBelow<'_> {
@@ -56,7 +60,18 @@ impl View for StateBelow<'_> {
     }
 
     fn head(&self, key: &[u8]) -> Option<RecordHead> {
-        if self.is_hidden(key) { None } else { self.stored().head(key) }
+        if self.is_hidden(key) {
+            return None;
+        }
+        if let Some((_, head)) = self.last_large.borrow().as_deref().filter(|(last, _)| last == key) {
+            return Some(head.clone());
+        }
+
+        let head = self.stored().head(key)?;
+        if head.omitted.is_some() {
+            self.last_large.replace(Some(Box::new((Bytes::copy_from_slice(key), head.clone()))));
+        }
+        Some(head)
     }
 
     fn scan_heads(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitHead<'_>) {
@@ -64,7 +79,11 @@ impl View for StateBelow<'_> {
     }
 }
 
-impl StateBelow<'_> {
+impl<'v> StateBelow<'v> {
+    pub(crate) fn new(view: &'v dyn View) -> Self {
+        Self { view, cleared: None, read_ahead: None, last_large: RefCell::default() }
+    }
+
     /// Returns the stored state, including the cleared span.
     fn stored(&self) -> &dyn View {
         match &self.read_ahead {

@@ -118,9 +118,9 @@ pub(super) fn remove_lock(overlay: &mut EntryOverlay<'_>, name: &[u8]) {
     overlay.delete(layout::lock(name));
 }
 
-/// Puts a claim into the queue.
+/// Puts a claim into the queue, which must not have it yet.
 pub(super) fn enqueue(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &ClaimRecord) {
-    overlay.put(layout::queued(name, record.priority, record.ticket), record.encode());
+    overlay.replace(layout::queued(name, record.priority, record.ticket), None, Some(record.encode()));
     store_position(overlay, name, record);
     update_counts(overlay, name, |lock| lock.waiters += 1);
 }
@@ -137,9 +137,9 @@ pub(super) fn remove_waiter_record(overlay: &mut EntryOverlay<'_>, name: &[u8], 
     update_counts(overlay, name, |lock| lock.waiters -= 1);
 }
 
-/// Adds a claim to the holders.
+/// Adds a claim to the holders, which must not have it yet.
 pub(super) fn add_hold(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &ClaimRecord) {
-    overlay.put(layout::holder(name, record.token, record.ticket), record.encode());
+    overlay.replace(layout::holder(name, record.token, record.ticket), None, Some(record.encode()));
     store_position(overlay, name, record);
     update_counts(overlay, name, |lock| {
         lock.holders += 1;

@@ -25,6 +25,8 @@ struct SeekCounter {
     view: MemoryView,
     /// Number of lookups and scans.
     seeks: Cell<usize>,
+    /// Keys of the lookups.
+    looked_up: RefCell<Vec<Bytes>>,
     /// Records plus KiB that scans have visited.
     scanned: Cell<usize>,
     is_scanning: Cell<bool>,
@@ -33,7 +35,15 @@ struct SeekCounter {
 impl View for SeekCounter {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         self.seeks.set(self.seeks.get() + 1);
+        self.looked_up.borrow_mut().push(Bytes::copy_from_slice(key));
         self.view.get(key)
+    }
+
+    /// A znode counts as large, although no byte of it is omitted.
+    fn head(&self, key: &[u8]) -> Option<RecordHead> {
+        let whole = RecordHead::from(self.get(key)?);
+        let omitted = OmittedValue { length: 0, record_hash: whole.hash(key).to_le_bytes() };
+        Some(RecordHead { omitted: (key[0] == Space::Tree.byte()).then_some(omitted), ..whole })
     }
 
     fn scan(
@@ -287,4 +297,26 @@ fn a_bulk_load_needs_few_seeks_and_has_the_results_of_single_lookups() {
     });
     assert_eq!(sorted, single);
     assert!(sorted_seeks + 9 * NAMES / 10 < single_seeks, "{sorted_seeks} and {single_seeks}");
+}
+
+#[test]
+fn a_write_looks_up_no_record_that_it_knows() {
+    let (mut machine, mut stored) = open_session();
+    let mut lookups = |command, prefix: Bytes| {
+        stored.looked_up.take();
+        run(&mut machine, &mut stored, [command].into_iter());
+        stored.looked_up.take().iter().filter(|key| key.starts_with(&prefix)).count()
+    };
+
+    assert_eq!(lookups(acquire("lock".into()), Space::Locks.key(&[b"hlock"])), 0, "the new holder");
+    let Command::Lock(LockOp::Acquire(first)) = acquire("lock".into()) else { unreachable!() };
+    let second = Acquire { claim: LockClaim { session: SESSION, request: 2 }, wait: true, ..first };
+    let wait = Command::Lock(LockOp::Acquire(second));
+    assert_eq!(lookups(wait, Space::Locks.key(&[b"qlock"])), 0, "the new waiter");
+
+    for (record, expected) in [(Space::Tree.key(&[b"/znode"]), 1), (Space::Children.key(&[b"/\0znode"]), 0)] {
+        lookups(create("/znode".into()), Bytes::new());
+        let delete = Command::Tree(TreeOp::Delete { path: "/znode".into(), version: 0 });
+        assert_eq!(lookups(delete, record.clone()), expected, "{record:?}");
+    }
 }

@@ -89,5 +89,5 @@ pub(crate) fn remove_child(overlay: &mut EntryOverlay, parent: &[u8], name: &[u8
     counts.children -= 1;
     counts.pzxid = zxid;
     overlay.put(layout::counts(parent), counts.encode());
-    overlay.delete(layout::child(parent, name));
+    overlay.replace(layout::child(parent, name), Some(Bytes::new()), None);
 }

@@ -88,7 +88,7 @@ impl<'v> EntryOverlay<'v> {
     /// An overlay without changes.
     pub(crate) fn new(view: &'v dyn View, counters: Counters) -> Self {
         Self {
-            below: StateBelow { view, cleared: None, read_ahead: None },
+            below: StateBelow::new(view),
             records: RefCell::new(OverlayRecords {
                 changed: ChangedRecords::new(counters.sum.0 as u64),
                 first_new: 0,
