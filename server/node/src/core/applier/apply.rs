@@ -25,8 +25,6 @@ impl Applier {
         // A heavy entry precedes the whole backlog. `may_apply` is false until it is published.
         self.begin_heavy_entry();
         self.publish_heavy_entry(now, writes);
-        // A heavy entry can leave lists of millions of changes. The next write would copy them, unless they are frozen first.
-        self.write_behind();
 
         let records_max = self.options.round_records;
         let mut records_left = records_max;

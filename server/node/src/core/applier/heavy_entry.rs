@@ -144,5 +144,8 @@ impl Applier {
         self.publish_effects(now, &entry, &mut applied, writes);
         self.outputs.push(CoreOutput::Drop(Box::new(applied)));
         self.propose_digest();
+
+        // The entry can leave lists of millions of changes. The next write would copy them, unless they are frozen first.
+        self.write_behind();
     }
 }
