@@ -8,9 +8,11 @@ use futures::{FutureExt, StreamExt};
 use oarlock_base::net::NetStream;
 use oarlock_base::net::listen::{BindAddress, Protocol, TransportSecurity, accept, bind_all};
 use oarlock_base::tasks::Tasks;
+use oarlock_base::turns::Turns;
 use slog::{Logger, debug};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -55,7 +57,8 @@ impl Sockets {
         desk.begin();
         tasks.spawn(datagrams(self.udp, desk.clone()));
         let places = desk.connections().clone();
-        let queries = Arc::new(Queries { desk: desk.clone(), logger: logger.clone() });
+        let queries =
+            Arc::new(Queries { desk: desk.clone(), turns: Turns::default(), logger: logger.clone() });
         tasks.spawn(accept(self.tcp, TransportSecurity::Clear, places, tasks.clone(), queries));
     }
 }
@@ -91,12 +94,14 @@ async fn datagrams(socket: Datagrams, desk: Arc<DnsResponder>) {
 /// Serves TCP connections.
 struct Queries {
     desk: Arc<DnsResponder>,
+    /// Turns of the connections. Each may send dozens of queries at once, and a large answer takes long to build.
+    turns: Turns,
     logger: Logger,
 }
 
 impl Protocol for Queries {
     async fn serve(&self, stream: io::Result<NetStream>, from: SocketAddr) {
-        if let Err(error) = connection(stream, from.ip(), &self.desk).await {
+        if let Err(error) = self.turns.run(pin!(connection(stream, from.ip(), &self.desk))).await {
             debug!(self.logger, "connection of DNS ended"; "from" => %from, "error" => %error);
         }
     }
