@@ -5,7 +5,7 @@ use crate::response::LENGTH_BYTES;
 use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse};
 
 /// Bytes that are read at once from a quiet connection.
-pub(crate) const SMALL_READ_BYTES: usize = 512;
+const SMALL_READ_BYTES: usize = 512;
 /// Bytes that are read at once from a busy connection.
 const LARGE_READ_BYTES: usize = 16 << 10;
 /// Factor by which small requests grow when they are decoded.

@@ -6,7 +6,7 @@ use crate::four_letter;
 use crate::handshake::{ConnectRequest, HANDSHAKE_BYTES_MAX};
 use crate::kerberos::KerberosLogin;
 use crate::login::LoginFailed;
-use crate::memory::{BULK_BYTES, SMALL_READ_BYTES, ZooKeeperCharges};
+use crate::memory::{BULK_BYTES, ZooKeeperCharges};
 use crate::port::{ListedConnection, ZooKeeperPort, lock};
 use crate::response::LENGTH_BYTES;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -19,13 +19,16 @@ use oarlock_node::shell::handle::{Conn, OutOfService, ReplySink, StreamPurpose};
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::{Caller, Rejection, SessionId};
 use slog::{debug, warn};
+use std::future::poll_fn;
 use std::io;
+use std::mem::MaybeUninit;
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 use tokio::sync::Notify;
 use tokio::time::{sleep_until, timeout};
 
@@ -43,7 +46,7 @@ pub(crate) async fn serve(port: &ZooKeeperPort, mut stream: NetStream, from: Soc
     let mut first = [0; LENGTH_BYTES];
     let Ok(Ok(_)) = timeout(FIRST_BYTES_TIMEOUT, stream.read_exact(&mut first)).await else { return };
     if let Some(answer) = Box::pin(four_letter::answer(port, &first)).await {
-        let _ = timeout(WORD_TIMEOUT, farewell(&mut stream, answer)).await;
+        let _ = timeout(WORD_TIMEOUT, farewell(port, &mut stream, answer)).await;
         return;
     }
     // ZooKeeper's clients try the next server when the connection closes.
@@ -67,7 +70,7 @@ pub(crate) async fn serve(port: &ZooKeeperPort, mut stream: NetStream, from: Soc
         )
         .await;
         drop(guard);
-        let _ = timeout(FAREWELL_TIMEOUT, farewell(&mut stream, Bytes::new())).await;
+        let _ = timeout(FAREWELL_TIMEOUT, farewell(port, &mut stream, Bytes::new())).await;
     }
 }
 
@@ -89,14 +92,27 @@ async fn admit(stream: &mut NetStream, first: [u8; LENGTH_BYTES]) -> Option<Byte
 
 /// Sends the last bytes, and reads until the client closes. With unread bytes, the system would reset the connection, and
 /// the client could lose the last ones.
-async fn farewell(stream: &mut NetStream, last: Bytes) -> io::Result<()> {
+async fn farewell(port: &ZooKeeperPort, stream: &mut NetStream, last: Bytes) -> io::Result<()> {
     stream.write_all(&last).await?;
     // The memory is free now, however long the client stays.
     drop(last);
     stream.shutdown().await?;
-    let mut rest = vec![0; SMALL_READ_BYTES];
-    while stream.read(&mut rest).await? > 0 {}
-    Ok(())
+
+    // A client may go on sending megabytes of requests.
+    loop {
+        match poll_fn(|context| poll_discard(stream, context)).await? {
+            0 => return Ok(()),
+            BULK_BYTES => port.wait_for_bulk_turn(BULK_BYTES).await,
+            _ => {}
+        }
+    }
+}
+
+/// Drops up to [`BULK_BYTES`] of input, and returns their number. A connection that waits holds no buffer.
+fn poll_discard(stream: &mut NetStream, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
+    let mut space = [MaybeUninit::uninit(); BULK_BYTES];
+    let mut dropped = ReadBuf::uninit(&mut space);
+    Pin::new(stream).poll_read(context, &mut dropped).map_ok(|()| dropped.filled().len())
 }
 
 /// The way in which output is divided into writes.
