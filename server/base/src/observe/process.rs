@@ -18,13 +18,12 @@ pub struct ProcessUsage {
 }
 
 impl ProcessUsage {
-    /// Reads the current usage from `/proc`. All values are zero on systems without it. Takes longer the more files and
-    /// connections are open, because the kernel lists them all: about 20 ms for 20,000.
+    /// Reads the current usage from `/proc`. All values are zero on systems without it.
     pub fn now() -> Self {
         Self {
             resident_bytes: resident_bytes(),
             cpu_seconds: cpu_seconds().unwrap_or_default(),
-            open_files: fs::read_dir("/proc/self/fd").map_or(0, |entries| entries.count() as u64),
+            open_files: open_files(),
             open_files_max: open_files_max().unwrap_or_default(),
             threads: status_number("Threads:"),
         }
@@ -42,6 +41,16 @@ fn status_number(field: &str) -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find(|line| line.starts_with(field));
     line.and_then(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok()).unwrap_or_default()
+}
+
+/// Returns the number of open file descriptors. Since Linux 6.2, that is the size of their folder. Older kernels must list
+/// them all, which takes about 20 ms for 20,000.
+fn open_files() -> u64 {
+    const FOLDER: &str = "/proc/self/fd";
+    match fs::metadata(FOLDER).map_or(0, |folder| folder.len()) {
+        0 => fs::read_dir(FOLDER).map_or(0, |entries| entries.count() as u64),
+        count => count,
+    }
 }
 
 /// Returns the maximum number of open file descriptors.
