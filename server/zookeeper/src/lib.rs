@@ -9,7 +9,7 @@
 //! | `login`, `sasl` | identities that a connection proves |
 //! | `liveness` | keep-alives, and the time for which a client may be told that its session lives |
 //! | [`connection`] | the order of requests, and what happens after a refusal |
-//! | `port`, `socket`, `memory` | listeners, the task of a connection, and its charges |
+//! | `port`, `socket`, `output`, `memory` | listeners, the task of a connection, its writes, and its charges |
 //! | `kerberos` | logins with tickets |
 //! | `four_letter`, `dump`, `shared_answer` | `ruok`, `mntr` and the other words for monitoring |
 //!
@@ -25,6 +25,7 @@ mod kerberos;
 mod liveness;
 mod login;
 mod memory;
+mod output;
 mod port;
 mod request;
 mod response;

@@ -7,28 +7,26 @@ use crate::handshake::{ConnectRequest, HANDSHAKE_BYTES_MAX};
 use crate::kerberos::KerberosLogin;
 use crate::login::LoginFailed;
 use crate::memory::{BULK_BYTES, ZooKeeperCharges};
+use crate::output::{WriteUnits, farewell, send};
 use crate::port::{ListedConnection, ZooKeeperPort, lock};
 use crate::response::LENGTH_BYTES;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse};
 use oarlock_base::net::connection_limit::{ConnectionPlace, ConnectionPurpose};
-use oarlock_base::net::{NetStream, WriteHalf, remote};
+use oarlock_base::net::{NetStream, remote};
 use oarlock_base::tls::Certificate;
 use oarlock_node::core::request::{Refusal, RequestResult, WatchFrame, reply_bytes};
 use oarlock_node::shell::handle::{Conn, OutOfService, ReplySink, StreamPurpose};
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::{Caller, Rejection, SessionId};
 use slog::{debug, warn};
-use std::future::poll_fn;
 use std::io;
-use std::mem::MaybeUninit;
 use std::net::SocketAddr;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
+use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;
 use tokio::time::{sleep_until, timeout};
 
@@ -88,69 +86,6 @@ async fn admit(stream: &mut NetStream, first: [u8; LENGTH_BYTES]) -> Option<Byte
     input.put_slice(&frame);
     let has_session = ConnectRequest::decode(frame.into()).ok()?.session != SessionId(0);
     (has_session && place.admit(ConnectionPurpose::Reconnect)).then_some(input)
-}
-
-/// Sends the last bytes, and reads until the client closes. With unread bytes, the system would reset the connection, and
-/// the client could lose the last ones.
-async fn farewell(port: &ZooKeeperPort, stream: &mut NetStream, last: Bytes) -> io::Result<()> {
-    stream.write_all(&last).await?;
-    // The memory is free now, however long the client stays.
-    drop(last);
-    stream.shutdown().await?;
-
-    // A client may go on sending megabytes of requests.
-    loop {
-        match poll_fn(|context| poll_discard(stream, context)).await? {
-            0 => return Ok(()),
-            BULK_BYTES => port.wait_for_bulk_turn(BULK_BYTES).await,
-            _ => {}
-        }
-    }
-}
-
-/// Drops up to [`BULK_BYTES`] of input, and returns their number. A connection that waits holds no buffer.
-fn poll_discard(stream: &mut NetStream, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
-    let mut space = [MaybeUninit::uninit(); BULK_BYTES];
-    let mut dropped = ReadBuf::uninit(&mut space);
-    Pin::new(stream).poll_read(context, &mut dropped).map_ok(|()| dropped.filled().len())
-}
-
-/// The way in which output is divided into writes.
-enum WriteUnits {
-    /// Each write takes as much as it can.
-    Any,
-    /// No write has parts of two frames, so each frame ends a record of TLS. kazoo waits for its socket before each
-    /// frame, and would never see one that was decrypted together with the frame before.
-    Frames { unsent_of_frame: usize },
-}
-
-/// Sends all bytes. If the future is dropped, `output` has those that are left.
-async fn send(
-    writer: &mut WriteHalf<'_>,
-    output: &mut Bytes,
-    units: &mut WriteUnits,
-    account: &ClientAccount,
-) -> io::Result<()> {
-    while !output.is_empty() {
-        let unsent = match units {
-            WriteUnits::Any => &mut output.len(),
-            WriteUnits::Frames { unsent_of_frame } => unsent_of_frame,
-        };
-        if *unsent == 0 {
-            *unsent = LENGTH_BYTES + (&output[..]).get_u32() as usize;
-        }
-
-        let bytes = writer.write(&output[..*unsent]).await?;
-        if bytes == 0 {
-            return Err(io::ErrorKind::WriteZero.into());
-        }
-        *unsent -= bytes;
-        output.advance(bytes);
-        account.note_sent(bytes);
-    }
-    // An empty rest would keep the buffer.
-    *output = Bytes::new();
-    writer.flush().await
 }
 
 /// A message of the member.
