@@ -65,6 +65,9 @@ impl Applier {
             None => {}
             Some(WriteCheck::Weighing(weighing)) => {
                 if let Some(weight) = self.machine.continue_weighing(&self.store, weighing, &mut left) {
+                    // A refusal counts towards the round, too: the checks below may read a record for each change.
+                    write.weight.cost = weight.cost.min(step_cost);
+
                     // The end of a session would come anyway, with its timeout.
                     if weight.memory_bytes > allowance && !write.proposal.command.only_releases() {
                         return WriteCheckStep::Refused(weight.rejection(allowance).into());

@@ -6,6 +6,7 @@ use crate::core::options::CoreOptions;
 use crate::core::request::{Certainty, Consistency, MemberRequest, Origin, Refusal, WriteRequest};
 use oarlock_types::auth::AuthOp;
 use oarlock_types::command::{KeyRange, KvOp, KvTxn, OpenSession, RangeQuery};
+use oarlock_types::lock::{Acquire, LockClaim, LockKind, LockMode, LockOp, LockSpec};
 use oarlock_types::pool::PoolOp;
 use oarlock_types::tree::acl::Identities;
 use oarlock_types::tree::op::ANY_VERSION;
@@ -155,4 +156,34 @@ fn the_memory_of_the_majority_decides_which_writes_enter_the_log() {
     assert!(refused.to_string().contains("--memory-limit-bytes"), "{refused}");
     assert_eq!((refused.certainty(), one_large.revision(2)), (Certainty::NotProposed, revision));
     assert!(matches!(one_large.write(2, delete(2)), Some(Ok(_))), "a small step fits");
+}
+
+#[test]
+fn writes_that_their_check_refuses_count_towards_the_round() {
+    let mut cluster = SimulatedCluster::with(1, |options| {
+        options.round_records = 256;
+        options.applying_bytes = 20_000;
+    });
+    let session = cluster.open_session(1, 10_000);
+    let spec = |number: u8| LockSpec {
+        name: format!("lock/{number}").into(),
+        kind: LockKind::Mutex,
+        mode: LockMode::Exclusive,
+    };
+    let too_many = MemberRequest::Write(WriteRequest::of(Command::Lock(LockOp::Acquire(Acquire {
+        locks: (0..64).map(spec).collect(),
+        claim: LockClaim { session, request: 1 },
+        wait: false,
+        metadata: Default::default(),
+        priority: 0,
+        preempt: false,
+        lock_delay_ms: 0,
+    }))));
+    let flood: Vec<Origin> = (0..100).map(|_| cluster.ask(1, 100, too_many.clone())).collect();
+
+    cluster.round(1);
+    let refused = flood.iter().filter(|origin| cluster.reply(1, **origin).is_some()).count();
+    assert!((1..=8).contains(&refused), "{refused} were checked in one round");
+    cluster.settle();
+    assert!(flood.iter().all(|origin| refusal(cluster.reply(1, *origin)).to_string().contains("memory")));
 }
