@@ -26,6 +26,7 @@ pub(super) struct AccountState {
     pub(super) id: u64,
     pub(super) address: IpAddr,
     pub(super) user: OnceLock<String>,
+    is_http1: AtomicBool,
     held: [AtomicUsize; 3],
     /// Part of the responses that only waits for the socket.
     unsent: AtomicUsize,
@@ -47,6 +48,7 @@ impl AccountState {
             id,
             address,
             user: OnceLock::new(),
+            is_http1: AtomicBool::new(false),
             held: Default::default(),
             unsent: AtomicUsize::new(0),
             unsent_at_check: AtomicUsize::new(0),
@@ -96,6 +98,18 @@ impl ClientAccount {
         if let Some(state) = &self.0 {
             state.user.get_or_init(|| name.to_owned());
         }
+    }
+
+    /// Notes that the socket speaks HTTP/1. Must be called before its first request.
+    pub fn note_http1(&self) {
+        if let Some(state) = &self.0 {
+            state.is_http1.store(true, Relaxed);
+        }
+    }
+
+    /// Returns true if the socket speaks HTTP/1.
+    pub fn is_http1(&self) -> bool {
+        self.0.as_ref().is_some_and(|state| state.is_http1.load(Relaxed))
     }
 
     /// Opens a second account for the same client, whose charges do not make this one wait.

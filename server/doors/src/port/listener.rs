@@ -16,7 +16,7 @@ use oarlock_base::config::IpNetwork;
 use oarlock_base::net::NetStream;
 use oarlock_base::net::connection_limit::{ConnectionLimit, ConnectionPlace};
 use oarlock_base::net::listen::{Protocol, TransportSecurity, accept, prepare_client};
-use oarlock_base::net::remote::Remote;
+use oarlock_base::net::remote::{self, Remote};
 use oarlock_base::net::shutdown::{ConnectionShutdown, ShutdownGuard};
 use oarlock_base::observe::counted::{ClientBytes, CountedStream};
 use oarlock_base::observe::log_rate_limit::LogRateLimit;
@@ -253,6 +253,7 @@ async fn serve(
     }
 
     // A client of HTTP/1 has a connection, and so a task, for each of its open requests.
+    remote::account().note_http1();
     let serving = pin!(serve_http1(socket, &services, port, closing, busy));
     match ConnectionPlace::current().turns_of_address() {
         Some(turns) => turns.run(serving).await,

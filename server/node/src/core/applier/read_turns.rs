@@ -134,7 +134,8 @@ impl ReadTurns {
     }
 
     fn has(&self, who: Tenant<'_>) -> bool {
-        [&self.fresh_gets, &self.fresh, &self.long].iter().any(|queue| queue.has(who))
+        let tenant = who.key();
+        [&self.fresh_gets, &self.fresh, &self.long].iter().any(|queue| queue.has(&tenant, who.client))
     }
 
     /// Gives turns to the queued reads. Returns true if the next round has more to do at once.

@@ -3,7 +3,7 @@
 //! The one that has cost least since it began to wait goes next. So a newcomer waits for one step, however much others
 //! have queued. The items of one connection keep their order. Cost is records visited plus KiB touched.
 
-use super::tenants::{Tenant, TenantKey};
+use super::tenants::TenantKey;
 use crate::planted_bugs::planted;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -46,9 +46,8 @@ impl<T> FairQueue<T> {
     }
 
     /// Returns true if items of this connection wait.
-    pub fn has(&self, who: Tenant<'_>) -> bool {
-        let has_connection = |tenant: &TurnOrder<_, _>| tenant.parties.contains_key(&who.client);
-        !self.is_empty() && self.tenants.parties.get(&who.key()).is_some_and(has_connection)
+    pub fn has(&self, tenant: &TenantKey, connection: u64) -> bool {
+        self.tenants.parties.get(tenant).is_some_and(|tenant| tenant.parties.contains_key(&connection))
     }
 
     /// Adds an item behind the others of its connection.

@@ -30,6 +30,9 @@ pub enum TenantKey {
     User(Arc<str>),
     /// Clients without a login, by network.
     Address(Option<IpAddr>),
+    /// The writes of a tenant over HTTP/1. Each has a connection, so a write of another protocol would wait for a turn of
+    /// them all.
+    OverHttp1(Box<TenantKey>),
 }
 
 impl Tenant<'_> {

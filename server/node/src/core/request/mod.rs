@@ -33,7 +33,9 @@ mod znodes;
 /// Id in [`Origin::conn`] that all unary calls share.
 pub const SINGLE_CALLS: u64 = 1;
 /// Position of the socket's number in the tag of a single call.
-pub(crate) const SOCKET_SHIFT: u32 = 40;
+pub(crate) const SOCKET_SHIFT: u32 = 41;
+/// Bit in the tag of a single call whose socket speaks HTTP/1.
+pub(crate) const HTTP1_TAG: u64 = 1 << 40;
 
 /// Address of a reply: the connection that made the request, and the request's number on that connection. The runtime
 /// maps connections to sinks, and drops replies to connections that have ended.
@@ -49,6 +51,11 @@ impl Origin {
     /// Returns the number under which the request takes turns: its connection, or the socket of a single call.
     pub fn client(self) -> u64 {
         if self.conn == SINGLE_CALLS { !(self.tag >> SOCKET_SHIFT) } else { self.conn }
+    }
+
+    /// Returns true for a call over HTTP/1, whose client has a socket for each of its open requests.
+    pub fn is_over_http1(self) -> bool {
+        self.conn == SINGLE_CALLS && self.tag & HTTP1_TAG != 0
     }
 }
 

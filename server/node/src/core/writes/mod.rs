@@ -165,13 +165,11 @@ impl PendingWrites {
         let waiting = same_budget.map(|other| (other.tenant(), other.bytes));
         self.budgets.budget_for(&write).enter(write.tenant(), write.load(), now_us, waiting)?;
 
-        if write.check.is_none()
-            && !self.waiting.has(write.tenant())
-            && self.enter(&mut write, now_us).is_ok()
-        {
+        let follows_others = self.has_waiting() && self.waiting.has(&write.turn_key(), write.client);
+        if write.check.is_none() && !follows_others && self.enter(&mut write, now_us).is_ok() {
             self.queue(write);
         } else {
-            self.waiting.push(write.tenant().key(), write.client, write);
+            self.waiting.push(write.turn_key(), write.client, write);
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use super::WriteCheck;
 use crate::core::fairness::queue_budget::QueueLoad;
-use crate::core::fairness::tenants::Tenant;
+use crate::core::fairness::tenants::{Tenant, TenantKey};
 use crate::core::request::{Origin, Refusal};
 use crate::core::time_limit::TimeLimit;
 use oarlock_state::machine::write_weight::{WriteWeighing, WriteWeight};
@@ -73,6 +73,12 @@ impl PendingWrite {
 
     pub(super) fn tenant(&self) -> Tenant<'_> {
         Tenant { caller: &self.proposal.caller, from: self.from, client: self.client }
+    }
+
+    /// Returns the tenant under which a write that was not answered yet waits for its turn.
+    pub(super) fn turn_key(&self) -> TenantKey {
+        let key = self.tenant().key();
+        if self.origin.is_some_and(Origin::is_over_http1) { TenantKey::OverHttp1(Box::new(key)) } else { key }
     }
 
     pub(super) fn load(&self) -> QueueLoad {

@@ -1,6 +1,7 @@
 //! Tests of the list of pending writes.
 
 use super::*;
+use crate::core::request::{HTTP1_TAG, SINGLE_CALLS, SOCKET_SHIFT};
 use crate::core::time_limit::TimeLimit;
 use oarlock_state::machine::write_weight::WriteWeight;
 use oarlock_types::command::{KvOp, KvPut, KvTxn};
@@ -143,6 +144,23 @@ fn a_tenant_with_neighbours_has_a_part_under_way_and_the_rest_follows() {
     writes.mark_handed_out(2, 2);
     apply(&mut writes, 2, 5..=8);
     assert!(writes.is_empty() && writes.ordinary() == QueueLoad::default());
+}
+
+#[test]
+fn a_write_overtakes_those_of_its_own_user_over_http1() {
+    let mut writes = none();
+    put(&mut writes, "neighbour", 1);
+    for socket in 1..50 {
+        let mut write = write(Origin { conn: SINGLE_CALLS, tag: HTTP1_TAG | socket << SOCKET_SHIFT });
+        write.proposal.caller = Caller::user("app", 1);
+        writes.add(write, 0).expect("there is room");
+    }
+    let in_progress = put(&mut writes, "app", ORIGIN.conn);
+    assert!(in_progress < 10 && writes.queued.iter().all(|write| write.origin != Some(ORIGIN)), "it waits");
+
+    writes.mark_handed_out(2, in_progress);
+    apply(&mut writes, 2, 2..=in_progress as u64);
+    assert!(writes.queued.iter().take(2).any(|write| write.origin == Some(ORIGIN)));
 }
 
 #[test]

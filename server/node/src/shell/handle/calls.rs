@@ -3,8 +3,8 @@
 use super::{Handle, ReplySink, needs_current_member, note_user};
 use crate::core::fairness::tenants::Tenant;
 use crate::core::request::{
-    MemberRequest, Origin, Refusal, RequestResult, SINGLE_CALLS, SOCKET_SHIFT, TaggedRequest, WatchFrame,
-    reply_bytes,
+    HTTP1_TAG, MemberRequest, Origin, Refusal, RequestResult, SINGLE_CALLS, SOCKET_SHIFT, TaggedRequest,
+    WatchFrame, reply_bytes,
 };
 use crate::shell::audit::PendingRecord;
 use crate::shell::mailbox::BundleLoad;
@@ -118,8 +118,8 @@ async fn wait_for_reply(waiting: Result<ReplyReceiver, Refusal>) -> RequestResul
     waiting?.await.map_or(Err(Refusal::ShuttingDown), |(result, _charge)| result)
 }
 
-/// Single calls that wait for their replies. From its low bits up, a tag has the slot, a running number, and the
-/// socket.
+/// Single calls that wait for their replies. From its low bits up, a tag has the slot, a running number,
+/// [`HTTP1_TAG`], and the socket.
 #[derive(Default)]
 pub(super) struct PendingCalls {
     slots: Mutex<CallSlots>,
@@ -183,7 +183,8 @@ impl PendingCalls {
             slots.slots.len() - 1
         });
         slots.count = slots.count.wrapping_add(1);
-        let tag = call.account.id() << SOCKET_SHIFT | u64::from(slots.count) << SLOT_BITS | slot as u64;
+        let socket = call.account.id() << SOCKET_SHIFT | if call.account.is_http1() { HTTP1_TAG } else { 0 };
+        let tag = socket | u64::from(slots.count) << SLOT_BITS | slot as u64;
         slots.slots[slot] = Some((tag, call));
         tag
     }
