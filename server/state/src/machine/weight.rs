@@ -181,6 +181,22 @@ mod tests {
     }
 
     #[test]
+    fn writing_a_stored_value_again_weighs_several_times_as_much_as_returning_it() {
+        let mut view = MemoryView::default();
+        let mut machine = Machine::load(&view).expect("an empty view is a fresh machine");
+        let put = KvPut { key: "large".into(), ..KvPut::default() };
+        let entry_of = |put| entry(Index(1), [KvTxn { then: vec![KvOp::Put(put)], ..KvTxn::default() }]);
+        let applied =
+            machine.apply(&view, &entry_of(KvPut { value: vec![0; 100_000].into(), ..put.clone() }));
+        view.take(&applied);
+
+        let walked = |put| machine.weigh(&view, &entry_of(put), usize::MAX).walked;
+        let returned = walked(KvPut { want_previous: true, ..put.clone() });
+        let kept = walked(KvPut { keep_value: true, ..put });
+        assert!(returned > 0 && kept > 3 * returned, "{kept} and {returned}");
+    }
+
+    #[test]
     fn an_entry_weighs_what_it_looks_at() {
         let mut view = MemoryView::default();
         let mut machine = Machine::load(&view).expect("an empty view is a fresh machine");

@@ -216,7 +216,7 @@ impl WriteScale {
                 if *is_returned {
                     self.add(sizes::returned(1, whole_bytes));
                 }
-                return whole_bytes;
+                return (1 + sizes::REWRITE_COST * *copies) * whole_bytes;
             }
             RecordUse::Remove { reply_left } => {
                 self.add(sizes::changes(1 + attachments(), 1, full.len()));

@@ -16,6 +16,8 @@ pub(in crate::machine) const CLAIM_COST: usize = 12;
 pub(in crate::machine) const SHARD_COST: usize = 3;
 /// Number of records that adding or removing a znode visits.
 pub(in crate::machine) const ZNODE_COST: usize = 3;
+/// Cost of copying, hashing and storing a value again, as a multiple of reading it.
+pub(super) const REWRITE_COST: usize = 3;
 
 /// Returns the weight of some memory.
 pub(super) fn memory(memory_bytes: usize) -> WriteWeight {
