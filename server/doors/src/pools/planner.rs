@@ -9,6 +9,7 @@ use oarlock_node::core::request::{Consistency, MemberReply, MemberRequest, RaftR
 use oarlock_node::shell::handle::Handle;
 use oarlock_state::pool::placement::{PlacementPlan, plan};
 use oarlock_types::command::QueryReply;
+use oarlock_types::limits::POOL_STEPS_MAX;
 use oarlock_types::pool::{PoolOp, PoolQuery, PoolRejection, PoolReply, PoolState, PoolSummary};
 use oarlock_types::{Caller, Command, Query, Rejection};
 use slog::{Logger, debug, o, warn};
@@ -121,6 +122,7 @@ impl Planner {
 
     /// Plans a pool once.
     async fn plan(&self, pool: &Bytes) -> PlanProgress {
+        let began_ms = self.now_ms();
         let state = match self.read(PoolQuery::State { pool: pool.clone() }).await {
             Ok(PoolReply::State(state)) => state,
             Ok(_) => return PlanProgress::Failed,
@@ -135,6 +137,7 @@ impl Planner {
         let assign = PoolOp::Assign { pool: pool.clone(), basis, steps: plan.steps };
         let write = MemberRequest::Write(WriteRequest::of(Command::Pool(assign)));
         match self.handle.call_as(&Caller::Server, write).await {
+            Ok(_) if steps == POOL_STEPS_MAX => PlanProgress::Full { took_ms: self.now_ms() - began_ms },
             Ok(_) => PlanProgress::Done,
             Err(refusal) => self.refused(pool, &refusal),
         }

@@ -14,6 +14,8 @@ const TUNED_MS: u64 = 500;
 const PAUSE_MS: u64 = 50;
 /// Longest pause after failures.
 const PAUSE_MS_MAX: u64 = 30_000;
+/// Longest pause after a full plan.
+const FULL_PAUSE_MS_MAX: u64 = 250;
 /// Delay before planning a pool again that has used up its moves for this minute.
 const REFILL_MS: u64 = 1_000;
 /// Delay after a deadline of a pool before it is planned again, in case no event has announced the change.
@@ -33,6 +35,11 @@ pub enum PlannerTask {
 pub enum PlanProgress {
     /// Steps were executed.
     Done,
+    /// As many steps were executed as a plan can have, so more will follow.
+    Full {
+        /// Milliseconds from the read of the pool until then.
+        took_ms: u64,
+    },
     /// The plan was empty.
     Nothing {
         /// Milliseconds after which the pool is planned again even without an event; `None` if that is not
@@ -51,7 +58,7 @@ pub enum PlanProgress {
 struct PlanPace {
     /// Time for the next attempt; `None` until something changes.
     due_ms: Option<u64>,
-    /// Earliest time for the next attempt after a failure.
+    /// Earliest time for the next attempt after a failure or a full plan.
     pause_until_ms: u64,
     failures: u32,
 }
@@ -133,6 +140,12 @@ impl PlannerSchedule {
         match progress {
             PlanProgress::Done => {
                 pace.succeed();
+                pace.want(now_ms + GATHER_MS);
+            }
+            // Without a pause, such plans would keep all members busy, and each step of a keep-alive would wait for one.
+            PlanProgress::Full { took_ms } => {
+                pace.succeed();
+                pace.pause_until_ms = now_ms + took_ms.min(FULL_PAUSE_MS_MAX);
                 pace.want(now_ms + GATHER_MS);
             }
             PlanProgress::Nothing { again_ms } => {
@@ -222,6 +235,21 @@ mod tests {
             assert_eq!(agenda.take(1_000), plan("a"));
             agenda.planned(&name("a"), progress, 1_000);
             assert_eq!(agenda.next_ms(), again_ms, "{progress:?}");
+        }
+    }
+
+    #[test]
+    fn a_full_plan_is_followed_by_a_pause_for_its_pool_alone() {
+        for (took_ms, pause_ms) in [(40, 40), (9_000, FULL_PAUSE_MS_MAX)] {
+            let mut agenda = PlannerSchedule::default();
+            agenda.listed([name("large")], 0);
+            assert_eq!(agenda.take(0), plan("large"));
+            agenda.planned(&name("large"), PlanProgress::Full { took_ms }, 10_000);
+
+            agenda.changed(name("large"), false, 10_000);
+            agenda.changed(name("other"), false, 10_000);
+            assert_eq!(agenda.take(10_000 + GATHER_MS), plan("other"));
+            assert_eq!(agenda.next_ms(), Some(10_000 + pause_ms), "its own events do not end the pause");
         }
     }
 
