@@ -35,9 +35,9 @@ pub enum PlannerTask {
 pub enum PlanProgress {
     /// Steps were executed.
     Done,
-    /// As many steps were executed as a plan can have, so more will follow.
+    /// The plan had the maximum number of steps, and was executed. More steps may follow.
     Full {
-        /// Milliseconds from the read of the pool until then.
+        /// Duration of reading the pool, planning and executing, in milliseconds.
         took_ms: u64,
     },
     /// The plan was empty.
