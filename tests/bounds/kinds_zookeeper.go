@@ -153,7 +153,8 @@ func znodeWriteKinds() kindTable {
 			ordinary: znodeLoad{pipeline: multis(20, wire.OpMulti, copies(2, wire.SetData("~", "value")))},
 			many:     znodeLoad{pipeline: multis(1, wire.OpMulti, copies(2000, wire.Create("~/n", "", wire.Sequential)))},
 			large: znodeLoad{
-				first: createBlobs(wire.Persistent), pipeline: multis(1, wire.OpMulti, copies(blobs, wire.Delete("~/#"))), size: deletingOverMemory(),
+				first: createBlobs(wire.Persistent), pipeline: multis(1, wire.OpMulti, copies(blobs, wire.Delete("~/#"))),
+				size: onceSpoiling.with(heavyRequest{multiZnodes: valuesOverMemory()}),
 			},
 		},
 		"zookeeper/CLOSE": {

@@ -71,7 +71,9 @@ func (s waitSamples) String() string {
 type heavyRequest struct {
 	// deletedKeys go by a delete, and sessionKeys by the end of their session.
 	deletedKeys, sessionKeys, comparedKeys int
-	locks, shards                          int
+	// multiZnodes are deleted one by one in a multi.
+	multiZnodes   int
+	locks, shards int
 }
 
 // publishedWait returns the time for which the request may hold up other writes, by docs/limits.md. It is
@@ -88,6 +90,7 @@ func (r heavyRequest) publishedWait() time.Duration {
 		{r.deletedKeys, recordsMax, 150_000},
 		{r.sessionKeys, recordsMax, sessionKeysInTenth},
 		{r.comparedKeys, recordsMax, 50_000},
+		{r.multiZnodes, recordsMax, 2_000},
 		{r.locks, objectsMax, 1_000},
 		{r.shards, objectsMax, 2_000},
 	} {
