@@ -12,6 +12,9 @@ use crate::storage::state::StateStore;
 use oarlock_state::LoadError;
 use oarlock_types::Revision;
 
+/// Number of relay rounds after a busy one. A request comes in with the first, and its reply leaves with the second or third.
+const RELAY_ROUNDS_MAX: u8 = 3;
+
 /// A member without clock, disk, sockets and threads.
 ///
 /// For each event, call [`input`](Self::input). Then call [`round`](Self::round) once, and take the outputs. All
@@ -19,6 +22,8 @@ use oarlock_types::Revision;
 pub struct MemberCore {
     driver: RaftDriver,
     applier: Applier,
+    /// Number of relay rounds before the next full one; `None` if no round was reported as busy since the last full one.
+    relay_rounds_left: Option<u8>,
 }
 
 impl MemberCore {
@@ -39,7 +44,7 @@ impl MemberCore {
         logger: slog::Logger,
     ) -> Result<Self, LoadError> {
         let applier = Applier::new(&options, state, logger.clone())?;
-        Ok(Self { driver: RaftDriver::new(options, replica, logger), applier })
+        Ok(Self { driver: RaftDriver::new(options, replica, logger), applier, relay_rounds_left: None })
     }
 
     /// Adds an event. This is cheap, because the next [`round`](Self::round) does the work.
@@ -54,9 +59,35 @@ impl MemberCore {
     /// # Errors
     /// Local storage failed, and the member must stop.
     pub fn round(&mut self, now: Now) -> StorageResult<bool> {
-        let Self { driver, applier } = self;
-        driver.take_messages(now, applier.to_driver.drain(..));
-        applier.advance_clocks(now);
+        self.driver.take_messages(now, self.applier.to_driver.drain(..));
+        self.applier.advance_clocks(now);
+
+        if let Some(left @ 1..) = self.relay_rounds_left {
+            let has_more = self.relay_round(now)?;
+            self.relay_rounds_left = Some(if has_more { left - 1 } else { 0 });
+            return Ok(true);
+        }
+        self.relay_rounds_left = None;
+        self.full_round(now)
+    }
+
+    /// Reports that the last round took long. Up to three *relay rounds* follow, which only pass messages on and answer
+    /// keep-alives. Messages leave at the end of a round, so otherwise each would wait for two busy rounds on each member
+    /// that it passes. A relay round that took long causes no further ones.
+    pub fn note_busy_round(&mut self) {
+        self.relay_rounds_left.get_or_insert(RELAY_ROUNDS_MAX);
+    }
+
+    /// Returns whether another relay round would have something to do.
+    fn relay_round(&mut self, now: Now) -> StorageResult<bool> {
+        let Self { driver, applier, .. } = self;
+        let has_more = driver.round(now, applier.stamp(now), &mut applier.outputs)?;
+        applier.relay_round(now, driver.to_applier.drain(..), &mut driver.writes)?;
+        Ok(driver.take_messages(now, applier.to_driver.drain(..)) || has_more)
+    }
+
+    fn full_round(&mut self, now: Now) -> StorageResult<bool> {
+        let Self { driver, applier, .. } = self;
         // Writes get turns before the driver proposes, and again when applied ones have made room.
         applier.give_writes_turns(now, &mut driver.writes);
         let mut has_more = driver.round(now, applier.stamp(now), &mut applier.outputs)?;

@@ -26,7 +26,8 @@
 //!   received the write counts the keys first, in as many rounds as needed.
 //!
 //! [`round_records`](options::CoreOptions::round_records) limits how much of this work one round does. New code that
-//! iterates over a range, a queue or a list must use one of these ways, or have a limit of its own.
+//! iterates over a range, a queue or a list must use one of these ways, or have a limit of its own. After a round that
+//! took long all the same, waiting messages [go first](member_core::MemberCore::note_busy_round).
 //!
 //! # Modules
 //! | module | holds |

@@ -414,10 +414,15 @@ impl World {
         self.take_notes(alive.node)?;
         match round {
             Ok(more) => {
-                let end = now + 20 + self.chance.exponential(100);
+                let took = 20 + self.chance.exponential(100);
+                let end = now + took;
                 if let Some(process) = self.nodes.get_mut(&alive.node).and_then(|node| node.process.as_mut())
                 {
                     process.busy_until = end;
+                    // About every twentieth round counts as busy.
+                    if took > 320 {
+                        process.core.note_busy_round();
+                    }
                 }
                 self.queue.at(end, SimEvent::Release(alive));
                 if more {

@@ -214,6 +214,28 @@ impl Applier {
         Ok(entries_left || reads_left || znode_reads_left || removals_left || watches_left || sessions_left)
     }
 
+    /// Processes messages and answers keep-alives, but leaves entries, reads and watches to the next [round](Self::round).
+    ///
+    /// # Errors
+    /// A store cannot be opened.
+    pub fn relay_round(
+        &mut self,
+        now: Now,
+        messages: impl Iterator<Item = ToApplier>,
+        writes: &mut PendingWrites,
+    ) -> StorageResult<()> {
+        for message in messages {
+            self.take(now, message, writes)?;
+        }
+
+        // These calls keep the order that they have in a full round, for the same reasons.
+        self.compare_state(now);
+        self.serve_sessions(now, writes.allowance);
+        self.flush_frames();
+        self.report_progress();
+        Ok(())
+    }
+
     /// Time at which another round has something to do even if no input arrives, in microseconds on the monotonic
     /// clock; `None` if there is no such work.
     pub fn wants_round_us(&self) -> Option<u64> {

@@ -66,7 +66,7 @@ pub(crate) struct SimulatedMember {
 pub(crate) struct SimulatedCluster {
     pub(crate) nodes: BTreeMap<u64, SimulatedMember>,
     pub(crate) now: Now,
-    mail: VecDeque<(u64, u64, Envelope)>,
+    pub(crate) mail: VecDeque<(u64, u64, Envelope)>,
     snapshots: VecDeque<(u64, u64, u64, Bytes, Arc<MemoryBase>)>,
     /// Connections on which all messages are lost.
     pub(crate) cut: BTreeSet<(u64, u64)>,

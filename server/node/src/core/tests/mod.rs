@@ -9,6 +9,7 @@ mod full_disks;
 mod halts;
 mod heavy;
 mod reads;
+mod relay_rounds;
 mod sessions;
 mod slow_members;
 mod upgrade;

@@ -46,6 +46,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+/// Duration in seconds above which a round counts as [busy](MemberCore::note_busy_round).
+const BUSY_ROUND: f64 = 0.005;
 /// Duration in seconds above which a round counts as slow.
 const SLOW_ROUND: f64 = 0.1;
 /// Microseconds after which replies and frames that have found no room are tried again.
@@ -226,6 +228,9 @@ impl CoreLoop {
 
         let seconds = (self.clock.mono_us() - now.mono_us) as f64 / 1e6;
         self.targets.metrics.round_seconds.observe(seconds);
+        if seconds > BUSY_ROUND {
+            self.core.note_busy_round();
+        }
         if seconds > SLOW_ROUND {
             self.targets.metrics.slow_rounds.inc();
         }
