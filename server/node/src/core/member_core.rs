@@ -12,8 +12,8 @@ use crate::storage::state::StateStore;
 use oarlock_state::LoadError;
 use oarlock_types::Revision;
 
-/// Number of relay rounds after a busy one. A request comes in with the first, and its reply leaves with the second or third.
-const RELAY_ROUNDS_MAX: u8 = 3;
+/// Number of message rounds after a busy one. A request comes in with the first, and its reply leaves with the second or third.
+const MESSAGE_ROUNDS_MAX: u8 = 3;
 
 /// A member without clock, disk, sockets and threads.
 ///
@@ -22,8 +22,8 @@ const RELAY_ROUNDS_MAX: u8 = 3;
 pub struct MemberCore {
     driver: RaftDriver,
     applier: Applier,
-    /// Number of relay rounds before the next full one; `None` if no round was reported as busy since the last full one.
-    relay_rounds_left: Option<u8>,
+    /// Number of message rounds before the next full one; `None` if no round was reported as busy since the last full one.
+    message_rounds_left: Option<u8>,
 }
 
 impl MemberCore {
@@ -44,7 +44,7 @@ impl MemberCore {
         logger: slog::Logger,
     ) -> Result<Self, LoadError> {
         let applier = Applier::new(&options, state, logger.clone())?;
-        Ok(Self { driver: RaftDriver::new(options, replica, logger), applier, relay_rounds_left: None })
+        Ok(Self { driver: RaftDriver::new(options, replica, logger), applier, message_rounds_left: None })
     }
 
     /// Adds an event. This is cheap, because the next [`round`](Self::round) does the work.
@@ -54,7 +54,7 @@ impl MemberCore {
 
     /// Does one round: proposes or forwards the collected writes, begins one confirmation of leadership for all reads
     /// and keep-alives, sends messages, starts a sync, applies entries and replies. Returns whether another round at
-    /// once would have something to do.
+    /// once would have something to do. That is always so after a [message round](Self::note_busy_round).
     ///
     /// # Errors
     /// Local storage failed, and the member must stop.
@@ -62,27 +62,35 @@ impl MemberCore {
         self.driver.take_messages(now, self.applier.to_driver.drain(..));
         self.applier.advance_clocks(now);
 
-        if let Some(left @ 1..) = self.relay_rounds_left {
-            let has_more = self.relay_round(now)?;
-            self.relay_rounds_left = Some(if has_more { left - 1 } else { 0 });
+        // A stopping member may end with any round, so each must answer its reads.
+        if let Some(left @ 1..) = self.message_rounds_left
+            && !self.driver.is_stopping()
+        {
+            let has_more = self.message_round(now)?;
+            self.message_rounds_left = Some(if has_more { left - 1 } else { 0 });
             return Ok(true);
         }
-        self.relay_rounds_left = None;
+        self.message_rounds_left = None;
         self.full_round(now)
     }
 
-    /// Reports that the last round took long. Up to three *relay rounds* follow, which only pass messages on and answer
-    /// keep-alives. Messages leave at the end of a round, so otherwise each would wait for two busy rounds on each member
-    /// that it passes. A relay round that took long causes no further ones.
+    /// Reports that the last round took long. Up to three *message rounds* follow, which apply no entries, weigh no
+    /// writes, and serve no queued reads. Messages leave at the end of a round, so otherwise a keep-alive would wait for two
+    /// busy rounds on each member that it passes. A message round that took long causes no further ones.
     pub fn note_busy_round(&mut self) {
-        self.relay_rounds_left.get_or_insert(RELAY_ROUNDS_MAX);
+        self.message_rounds_left.get_or_insert(MESSAGE_ROUNDS_MAX);
     }
 
-    /// Returns whether another relay round would have something to do.
-    fn relay_round(&mut self, now: Now) -> StorageResult<bool> {
+    /// Returns true if the last round was a message round. Must be asked before that round is reported as busy.
+    pub fn was_message_round(&self) -> bool {
+        self.message_rounds_left.is_some()
+    }
+
+    /// Returns whether another message round would have something to do.
+    fn message_round(&mut self, now: Now) -> StorageResult<bool> {
         let Self { driver, applier, .. } = self;
         let has_more = driver.round(now, applier.stamp(now), &mut applier.outputs)?;
-        applier.relay_round(now, driver.to_applier.drain(..), &mut driver.writes)?;
+        applier.message_round(now, driver.to_applier.drain(..), &mut driver.writes)?;
         Ok(driver.take_messages(now, applier.to_driver.drain(..)) || has_more)
     }
 

@@ -214,11 +214,11 @@ impl Applier {
         Ok(entries_left || reads_left || znode_reads_left || removals_left || watches_left || sessions_left)
     }
 
-    /// Processes messages and answers keep-alives, but leaves entries, reads and watches to the next [round](Self::round).
+    /// Processes messages and answers keep-alives, but leaves entries and queued reads to the next [round](Self::round).
     ///
     /// # Errors
     /// A store cannot be opened.
-    pub fn relay_round(
+    pub fn message_round(
         &mut self,
         now: Now,
         messages: impl Iterator<Item = ToApplier>,
@@ -230,6 +230,7 @@ impl Applier {
 
         // These calls keep the order that they have in a full round, for the same reasons.
         self.compare_state(now);
+        self.read_turns.pause.advance(now.mono_us);
         self.serve_sessions(now, writes.allowance);
         self.flush_frames();
         self.report_progress();

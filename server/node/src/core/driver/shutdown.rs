@@ -34,6 +34,10 @@ impl RaftDriver {
         self.hand_over_for_shutdown(now);
     }
 
+    pub fn is_stopping(&self) -> bool {
+        self.stopping.is_some()
+    }
+
     /// Returns true while a stopping leader waits for a follower whose applying does not lag. It proposes no writes of
     /// clients meanwhile, so that the lag ends.
     pub(super) fn waits_for_successor(&self) -> bool {

@@ -21,6 +21,11 @@ impl BusyTime {
         self.record(leads.then(processor_us));
     }
 
+    /// Like [`end_round`](Self::end_round), for a message round. It counts as a part of the busy round before it.
+    pub(super) fn extend_round(&mut self, leads: bool) {
+        self.readings_us[EARLIER_ROUNDS + 1] = leads.then(processor_us);
+    }
+
     /// Returns the processor time of the rounds that may have delayed an answer of the last one.
     pub(super) fn of_last_rounds_us(&self) -> u64 {
         match self.readings_us {
@@ -65,6 +70,7 @@ mod tests {
         // Not a timeout: the round waits, as for a disk.
         std::thread::sleep(Duration::from_millis(100));
         busy.end_round(true);
+        busy.extend_round(true);
         assert!((2_000..100_000).contains(&busy.of_last_rounds_us()), "{busy:?}");
     }
 }

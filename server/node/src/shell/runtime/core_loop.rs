@@ -213,7 +213,12 @@ impl CoreLoop {
         if ticked || self.core.freshness() != freshness_before {
             self.handle.publish_freshness(self.core.freshness());
         }
-        self.busy_time.end_round(self.leader == self.handle.local_member().node);
+        let leads = self.leader == self.handle.local_member().node;
+        if self.core.was_message_round() {
+            self.busy_time.extend_round(leads);
+        } else {
+            self.busy_time.end_round(leads);
+        }
         self.dispatch_outputs();
         self.room_retry_us =
             if self.targets.room.end_round() { now.mono_us + ROOM_RETRY_US } else { u64::MAX };

@@ -1,8 +1,9 @@
 //! The rounds that follow a busy one.
 
-use super::cluster::{SimulatedCluster, put};
+use super::cluster::{SimulatedCluster, put, range};
+use crate::core::io::CoreInput;
 use crate::core::member_core::MemberCore;
-use crate::core::request::{MemberReply, MemberRequest, WriteRequest};
+use crate::core::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
 
 const CLIENT: u64 = 1;
 
@@ -43,4 +44,18 @@ fn a_write_gets_through_although_every_round_is_busy_and_has_a_keep_alive() {
         cluster.step();
     }
     assert!(matches!(cluster.reply(2, origin), Some(Ok(MemberReply::Written(_)))));
+}
+
+#[test]
+fn a_busy_member_answers_its_reads_before_it_stops() {
+    let mut cluster = SimulatedCluster::new(3);
+    let consistency = Consistency::Serializable;
+    core(&mut cluster, 2).note_busy_round();
+    let origin =
+        cluster.ask(2, CLIENT, MemberRequest::Read { query: range("key"), consistency, timeout_ms: 0 });
+    cluster.input(2, CoreInput::Shutdown);
+
+    cluster.round(2);
+    assert!(cluster.nodes[&2].stopped);
+    assert!(matches!(cluster.reply(2, origin), Some(Ok(_))));
 }
