@@ -392,8 +392,8 @@ fn an_entry_of_expiries_ends_when_it_is_full() {
 
 #[test]
 fn only_a_full_entry_of_expiries_is_followed_by_a_pause() {
-    for (room, first, rest) in [(0, vec![1], vec![2, 3]), (1, vec![1], vec![2, 3]), (2, vec![1, 2], vec![3])]
-    {
+    let cases = [(0, vec![1], 5, vec![2, 3]), (1, vec![1], 1, vec![2, 3]), (2, vec![1, 2], 0, vec![3])];
+    for (room, first, paused_tenths, rest) in cases {
         let mut led = TestLeader::new();
         led.open(1, 1);
         led.open(2, 1);
@@ -406,11 +406,9 @@ fn only_a_full_entry_of_expiries_is_followed_by_a_pause() {
         let mut places = 0..room;
         assert_eq!(expired_ids(led.tracker.take_due(led.now_us, |_| places.next().is_some())), first);
 
-        assert_eq!(led.run(3 * SECOND / 10), NOBODY);
+        assert_eq!(led.run(2 * SECOND / 10), NOBODY);
         led.tracker.expiry_applied(led.now_us);
-        if room < 2 {
-            assert_eq!(led.run(2 * SECOND / 10), NOBODY);
-        }
+        assert_eq!(led.run(paused_tenths * SECOND / 10), NOBODY);
         assert_eq!(led.run(SECOND / 10), rest);
     }
 }

@@ -21,7 +21,10 @@ const DEADLINES_PER_ROUND: usize = 4_096;
 /// Time after which an unconfirmed expiry is proposed again, in microseconds.
 const EXPIRE_AGAIN_US: u64 = 5_000_000;
 /// Longest pause after a full entry of expiries, in microseconds.
-const EXPIRY_PAUSE_MAX_US: u64 = 500_000;
+const EXPIRY_PAUSE_MAX_US: u64 = 750_000;
+/// Pause after a session that alone overfills an entry, as a multiple of the leader's time for it. Followers begin later, and
+/// flushing and compacting its records take twice as long as applying them.
+const LARGE_EXPIRY_PAUSE_FACTOR: u64 = 3;
 /// Time after which an unconfirmed touch is proposed again, in microseconds.
 const TOUCH_AGAIN_US: u64 = 2_000_000;
 
@@ -65,8 +68,8 @@ pub(super) struct LeaderDeadlines {
     deadlines: Deadlines,
     /// Monotonic time at which expiries were proposed that are not applied yet.
     expiring_us: Option<u64>,
-    /// The last proposed expiries have filled their entry, so it is as much work as a round allows, or more.
-    is_expiry_full: bool,
+    /// Pause after the last entry of expiries, as a multiple of the time that it takes. Zero unless the entry is full.
+    expiry_pause_factor: u64,
     /// Monotonic time before which no further expiry is proposed.
     expiries_paused_until_us: u64,
     /// More deadlines have passed than were examined.
@@ -179,7 +182,7 @@ impl Tracker {
             confirmed: (0, 0),
             deadlines,
             expiring_us: None,
-            is_expiry_full: false,
+            expiry_pause_factor: 0,
             expiries_paused_until_us: 0,
             due_left: false,
             touches: Vec::new(),
@@ -247,15 +250,15 @@ impl Tracker {
     }
 
     /// Reports that the proposed expiries were applied. The next ones may follow, but after a full entry only after a
-    /// pause as long as it took. Otherwise followers and flushes would fall behind, and a write or a keep-alive would wait
-    /// for several such entries.
+    /// pause. Otherwise followers and flushes would fall behind, and a write or a keep-alive would wait for several such
+    /// entries.
     pub fn expiry_applied(&mut self, now_us: u64) {
         if let Some(leader) = &mut self.leader
             && let Some(proposed_us) = leader.expiring_us.take()
-            && leader.is_expiry_full
         {
             let took_us = now_us.saturating_sub(proposed_us);
-            leader.expiries_paused_until_us = now_us + took_us.min(EXPIRY_PAUSE_MAX_US);
+            let pause_us = EXPIRY_PAUSE_MAX_US.min(leader.expiry_pause_factor * took_us);
+            leader.expiries_paused_until_us = now_us + pause_us;
         }
     }
 
@@ -346,13 +349,14 @@ impl Tracker {
             session.heap_time_us = session.due_us(open_us);
             let is_due = session.heap_time_us <= settled_us;
             let is_full = is_due && !reserve(id);
-            if is_due && (!is_full || sessions.is_empty()) {
+            let is_large = is_full && sessions.is_empty();
+            if is_due && (!is_full || is_large) {
                 session.begin_expiry();
                 session.heap_time_us = fair_us + EXPIRE_AGAIN_US;
                 sessions.push((id, session.last_touch));
             }
             leader.deadlines.add(session.heap_time_us, id);
-            leader.is_expiry_full = is_full;
+            leader.expiry_pause_factor = if is_large { LARGE_EXPIRY_PAUSE_FACTOR } else { is_full.into() };
             if is_full || sessions.len() == EXPIRIES_PER_ENTRY {
                 break;
             }
