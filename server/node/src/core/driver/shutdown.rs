@@ -34,7 +34,7 @@ impl RaftDriver {
         self.hand_over_for_shutdown(now);
     }
 
-    /// Returns true from the request to stop on.
+    /// Returns true once the member has been asked to stop.
     pub fn is_stopping(&self) -> bool {
         self.stopping.is_some()
     }
