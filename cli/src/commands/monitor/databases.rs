@@ -39,7 +39,14 @@ impl MarkedDatabases {
 
     /// Returns the largest lag among a database's hosts, because the primary's would hide a replica that is cut off.
     async fn read_hosts(name: &str, hosts: &[JournalDatabase]) -> MonitoredDatabase {
-        let lags = futures::future::join_all(hosts.iter().map(Self::lag_seconds)).await;
+        let reads = hosts.iter().map(async |host| {
+            Self::lag_seconds(host).await.map_err(|error| match host.host_name() {
+                // Only a failure to connect names the host by itself.
+                Some(host_name) if !error.contains(host_name) => format!("{host_name}: {error}"),
+                _ => error,
+            })
+        });
+        let lags = futures::future::join_all(reads).await;
         MonitoredDatabase {
             name: name.to_owned(),
             lag_seconds: lags.iter().flatten().copied().reduce(f64::max),
@@ -69,5 +76,22 @@ impl MarkedDatabases {
 
     pub(super) async fn read(&self) -> Vec<MonitoredDatabase> {
         Vec::new()
+    }
+}
+
+#[cfg(all(test, feature = "atomic"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_error_names_the_host_that_hangs() {
+        let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let [first, second] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
+        let url = format!("postgres://app:secret@{first},{second}/bank?sslmode=disable");
+        let hosts = JournalDatabase::open_each_host(&url).unwrap();
+
+        let error = MarkedDatabases::read_hosts("bank", &hosts).await.error.unwrap();
+
+        assert_eq!(error, format!("{first}: no answer within 3s"));
     }
 }

@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::message::Message;
 use crate::outbox::kept::{self, KEPT_END};
 use crate::outbox::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow};
-use crate::outbox::{open_for_sql, open_hosts_for_sql};
+use crate::outbox::{SqlHost, open_for_sql, open_hosts_for_sql};
 use crate::resource::Failure;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,6 +26,7 @@ pub struct JournalDatabase {
     url: Arc<str>,
     /// Position in the address of the only host that is used; `None` if any of them may be.
     host: Option<usize>,
+    host_name: Option<String>,
     connection: Arc<Mutex<Arc<dyn PortableSql>>>,
 }
 
@@ -79,7 +80,8 @@ impl JournalDatabase {
     /// # Errors
     /// [`Error::Invalid`] if the address is wrong, or if its password cannot be read.
     pub fn open(url: &str) -> Result<Self, Error> {
-        Ok(Self { url: url.into(), host: None, connection: Arc::new(Mutex::new(open_for_sql(url)?)) })
+        let connection = Arc::new(Mutex::new(open_for_sql(url)?));
+        Ok(Self { url: url.into(), host: None, host_name: None, connection })
     }
 
     /// Opens each host of an address by itself, to compare the marks of a primary and its replicas.
@@ -87,17 +89,23 @@ impl JournalDatabase {
     /// # Errors
     /// Those of [`open`](Self::open).
     pub fn open_each_host(url: &str) -> Result<Vec<Self>, Error> {
-        let of_host = |(host, connection)| Self {
+        let of_host = |(host, SqlHost { name, connection })| Self {
             url: url.into(),
             host: Some(host),
+            host_name: name,
             connection: Arc::new(Mutex::new(connection)),
         };
         Ok(open_hosts_for_sql(url)?.into_iter().enumerate().map(of_host).collect())
     }
 
+    /// Returns host and port, if this is one of several hosts from [`open_each_host`](Self::open_each_host).
+    pub fn host_name(&self) -> Option<&str> {
+        self.host_name.as_deref()
+    }
+
     fn open_again(&self) -> Result<Arc<dyn PortableSql>, Error> {
         match self.host {
-            Some(host) => Ok(open_hosts_for_sql(&self.url)?.swap_remove(host)),
+            Some(host) => Ok(open_hosts_for_sql(&self.url)?.swap_remove(host).connection),
             None => open_for_sql(&self.url),
         }
     }

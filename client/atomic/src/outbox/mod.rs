@@ -159,17 +159,27 @@ pub(crate) fn open_for_sql(url: &str) -> Result<Arc<dyn portable_sql::PortableSq
     }
 }
 
+/// One host of a database's address.
+pub(crate) struct SqlHost {
+    /// Host and port; `None` if the address has no other host.
+    pub(crate) name: Option<String>,
+    pub(crate) connection: Arc<dyn portable_sql::PortableSql>,
+}
+
 /// Opens each host of an address by itself. Only addresses of PostgreSQL can have several.
-pub(crate) fn open_hosts_for_sql(url: &str) -> Result<Vec<Arc<dyn portable_sql::PortableSql>>, Error> {
+pub(crate) fn open_hosts_for_sql(url: &str) -> Result<Vec<SqlHost>, Error> {
     #[cfg(feature = "postgres")]
     if let Some(("postgres" | "postgresql", _)) = url.split_once(':') {
         let connector = crate::postgres::PostgresConnector::new(url)?;
         if connector.has_several_hosts() {
-            let open = |host| Arc::new(PostgresOutbox::with_connector(host)) as _;
+            let open = |(name, host)| SqlHost {
+                name: Some(name),
+                connection: Arc::new(PostgresOutbox::with_connector(host)),
+            };
             return Ok(connector.of_each_host().into_iter().map(open).collect());
         }
     }
-    Ok(vec![open_for_sql(url)?])
+    Ok(vec![SqlHost { name: None, connection: open_for_sql(url)? }])
 }
 
 /// Puts a message into the outbox of the transaction's database. The message is sent if this transaction commits.

@@ -153,8 +153,8 @@ impl PostgresConnector {
         self.servers.len() > 1
     }
 
-    /// Returns a connector for each host of the address.
-    pub(crate) fn of_each_host(&self) -> Vec<Self> {
+    /// Returns each host of the address with its port, and a connector for it.
+    pub(crate) fn of_each_host(&self) -> Vec<(String, Self)> {
         let of_host = |host: &PostgresHost| Self {
             address: format!("PostgreSQL at {}", host.name).into(),
             servers: Arc::new([PostgresHost {
@@ -164,7 +164,7 @@ impl PostgresConnector {
             }]),
             ..self.clone()
         };
-        self.servers.iter().map(of_host).collect()
+        self.servers.iter().map(|host| (host.name.clone(), of_host(host))).collect()
     }
 
     /// Connects like [`connect`](Self::connect), with additional connection options. With `accepts_replica`, connects
