@@ -392,8 +392,13 @@ fn an_entry_of_expiries_ends_when_it_is_full() {
 
 #[test]
 fn only_a_full_entry_of_expiries_is_followed_by_a_pause() {
-    let cases = [(0, vec![1], 5, vec![2, 3]), (1, vec![1], 1, vec![2, 3]), (2, vec![1, 2], 0, vec![3])];
-    for (room, first, paused_tenths, rest) in cases {
+    let cases = [
+        (0, vec![1], 2, 5, vec![2, 3]),
+        (0, vec![1], 9, 7, vec![2, 3]), // the longest pause
+        (1, vec![1], 2, 1, vec![2, 3]),
+        (2, vec![1, 2], 2, 0, vec![3]),
+    ];
+    for (room, first, applied_tenths, paused_tenths, rest) in cases {
         let mut led = TestLeader::new();
         led.open(1, 1);
         led.open(2, 1);
@@ -406,7 +411,7 @@ fn only_a_full_entry_of_expiries_is_followed_by_a_pause() {
         let mut places = 0..room;
         assert_eq!(expired_ids(led.tracker.take_due(led.now_us, |_| places.next().is_some())), first);
 
-        assert_eq!(led.run(2 * SECOND / 10), NOBODY);
+        assert_eq!(led.run(applied_tenths * SECOND / 10), NOBODY);
         led.tracker.expiry_applied(led.now_us);
         assert_eq!(led.run(paused_tenths * SECOND / 10), NOBODY);
         assert_eq!(led.run(SECOND / 10), rest);
