@@ -159,7 +159,7 @@ pub(crate) fn open_for_sql(url: &str) -> Result<Arc<dyn portable_sql::PortableSq
     }
 }
 
-/// One host of a database's address.
+/// Connection to one host of a database, with that host's name.
 pub(crate) struct SqlHost {
     /// Host and port; `None` if the address has no other host.
     pub(crate) name: Option<String>,
